@@ -29,11 +29,11 @@ use crate::actors::ports::{Clock, Ports};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::cluster::Config;
 use crate::core::supervision::PeerStage;
-use crate::gossip::keys::Leaving;
+use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
 use crate::node::components::LoopGroup;
 use crate::node::flags::NodeFlags;
-use crate::node::parts::{Listeners, Parts};
+use crate::node::parts::{Listeners, RunningNode};
 use crate::store::run_file::RunFile;
 use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;
@@ -60,7 +60,7 @@ const END_HAND_OVER_MAX: Duration = Duration::from_secs(2);
 const LEAVE_HAND_OVER_MAX: Duration = Duration::from_secs(30);
 
 /// How long the listeners may take to finish in-flight requests at shutdown.
-const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
+const LISTENERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const UNUSED_CONFIG: &str = "ignoring cluster.toml in the current directory; to use it, add --config cluster.toml";
 
@@ -76,7 +76,7 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
     }
     mention_unused_config(flags);
     let config = parts::read_config(mode, flags)?;
-    credentials::keep_in(config.secrets.clone());
+    credentials::set_store(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         CommandError::local(
@@ -107,7 +107,7 @@ fn mention_unused_config(flags: &NodeFlags) {
     }
     match flags.log {
         LogFormat::Json => info!("{UNUSED_CONFIG}"),
-        LogFormat::Text => terminal::talk_line(UNUSED_CONFIG),
+        LogFormat::Text => terminal::eprint_line(UNUSED_CONFIG),
     }
 }
 
@@ -154,7 +154,7 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     let metrics =
         Metrics::install().map_err(|error| CommandError::local("metrics", &error.to_string(), "one recorder", "report this"))?;
     let listeners = Listeners::bind(&config).await?;
-    let parts = Parts::start(&config, mode, Some(&listeners), &ports).await?;
+    let parts = RunningNode::start(&config, mode, Some(&listeners), &ports).await?;
     if let Mode::Join { .. } = mode {
         let joined = joining::await_member(parts.me.endpoint(), &config.seeds).await;
         joined.map_err(CommandError::failed)?;
@@ -165,7 +165,7 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     write_run_file(&config, &run_file)?;
     match flags.log {
         LogFormat::Json => info!(peer = %config.name, address = %run_file.peer, "ready"),
-        LogFormat::Text => terminal::talk_line(&format!(
+        LogFormat::Text => terminal::eprint_line(&format!(
             "peer {} ready peer={} admin={} http={}",
             config.name, run_file.peer, run_file.admin, run_file.http
         )),
@@ -176,12 +176,12 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     systemd::notify(systemd::STOPPING);
     parts.supervisor.enter(PeerStage::HandingOver).await;
     let leaving = match &outcome {
-        Ok(End::Restart) => Leaving::Restart,
+        Ok(End::Restart) => Departure::Restart,
         Ok(End::HandOver(limit, leaving)) => {
             parts.hand_over(*limit).await;
             *leaving
         }
-        Err(_) => parts.leaving_unasked(),
+        Err(_) => parts.default_departure(),
     };
     leave(parts, &config, served, leaving).await;
     outcome.map(drop)
@@ -195,27 +195,27 @@ fn write_run_file(config: &Config, run_file: &RunFile) -> Result<(), CommandErro
 
 enum End {
     /// Hand the tasks over to other peers, and wait up to this long for them to move.
-    HandOver(Duration, Leaving),
+    HandOver(Duration, Departure),
     /// Stop the tasks without a handover. They resume when this peer restarts.
     Restart,
 }
 
 /// Waits for SIGTERM, SIGINT, `peer node leave`, the revocation of this peer, or the permanent failure of a component.
-async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
+async fn wait_for_end(parts: &RunningNode) -> Result<End, CommandError> {
     let failed = |error: std::io::Error| CommandError::local("signals", &error.to_string(), "signal handlers", "report this");
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let end = tokio::select! {
-        _ = terminate.recv() => End::HandOver(END_HAND_OVER_MAX, parts.leaving_unasked()),
-        _ = interrupt.recv() => End::HandOver(END_HAND_OVER_MAX, parts.leaving_unasked()),
-        leaving = parts.leave_asked() => match leaving {
-            Leaving::ForGood | Leaving::Unplanned => End::HandOver(LEAVE_HAND_OVER_MAX, leaving),
-            Leaving::Restart => End::Restart,
+        _ = terminate.recv() => End::HandOver(END_HAND_OVER_MAX, parts.default_departure()),
+        _ = interrupt.recv() => End::HandOver(END_HAND_OVER_MAX, parts.default_departure()),
+        leaving = parts.leave_requested() => match leaving {
+            Departure::Permanent | Departure::Unplanned => End::HandOver(LEAVE_HAND_OVER_MAX, leaving),
+            Departure::Restart => End::Restart,
         },
         // A revoked peer must exit. Otherwise it would keep running any job for which it can reach both the source and the
         // target.
-        () = parts.me.endpoint().revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
-        fault = parts.found_cloned() => return Err(CommandError::failed(fault)),
+        () = parts.me.endpoint().revocations().revoked() => return Err(CommandError::failed(own_revocation())),
+        fault = parts.clone_detected() => return Err(CommandError::failed(fault)),
         component = parts.supervisor.failure() => {
             let found = format!("the component `{component}` failed; see the log");
             return Err(CommandError::local("peer", &found, "a running peer", "start the peer again; its state is saved on disk"));
@@ -235,12 +235,12 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
 }
 
 /// Shuts the peer down: first the tasks, so that their fences are released, and then the listeners, gossip and the endpoint.
-async fn leave(parts: Parts, config: &Config, served: LoopGroup, leaving: Leaving) {
+async fn leave(parts: RunningNode, config: &Config, served: LoopGroup, leaving: Departure) {
     parts.stop_tasks(leaving).await;
     if let Err(error) = parts.me.membership().leave(leaving).await {
         warn!(%error, "cannot notify the other peers that this peer is leaving");
     }
-    if timeout(LISTENERS_TIME_MAX, served.stop()).await.is_err() {
+    if timeout(LISTENERS_TIMEOUT, served.stop()).await.is_err() {
         warn!("requests in progress were aborted");
     }
     parts.me.membership().shutdown().await;

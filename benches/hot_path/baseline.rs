@@ -16,7 +16,7 @@ pub struct Baseline {
 
 impl Baseline {
     /// What was counted now.
-    pub fn of(counts: Vec<(String, f64)>) -> Self {
+    pub fn new(counts: Vec<(String, f64)>) -> Self {
         let said = Command::new("rustc").arg("-V").output();
         let compiler = said.map_or("an unknown compiler".into(), |said| {
             String::from_utf8_lossy(&said.stdout).trim().to_owned()
@@ -54,7 +54,7 @@ impl fmt::Display for Baseline {
 }
 
 /// What to say about an operation that takes clearly more instructions than before.
-pub fn growth(name: &str, now: f64, then: f64) -> Option<String> {
+pub fn regression(name: &str, now: f64, then: f64) -> Option<String> {
     let percent = (now / then - 1.0) * 100.0;
     let advice = "make it cheaper, or say why and run `cargo bench --bench hot_path -- --write`";
     (now > then * (1.0 + TOLERANCE)).then(|| format!("`{name}` takes {percent:.0} % more instructions than before: {advice}"))

@@ -33,7 +33,7 @@ fn counted(run: &mut dyn FnMut()) {
 }
 
 /// Counts all operations. The error says why that cannot be done here.
-pub fn take() -> Result<Baseline, String> {
+pub fn count_all() -> Result<Baseline, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
     let file = folder.path().join("counts");
@@ -59,7 +59,7 @@ pub fn take() -> Result<Baseline, String> {
         let total = total(&file.with_extension((at + 1).to_string()))?;
         counts.push((name.to_owned(), total / rows));
     }
-    Ok(Baseline::of(counts))
+    Ok(Baseline::new(counts))
 }
 
 /// The instructions in one of its files.

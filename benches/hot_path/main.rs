@@ -45,7 +45,7 @@ fn main() -> ExitCode {
 
 /// Measures and prints all; fails when an operation takes more instructions than before.
 fn compare() -> ExitCode {
-    let found = counts::take();
+    let found = counts::count_all();
     let before = Baseline::read(Path::new(BASELINE));
     println!(
         "{:<40} {:>9} {:>13} {:>10}",
@@ -58,7 +58,7 @@ fn compare() -> ExitCode {
         let then = before.get(name);
         let text = |count: Option<f64>| count.map_or("-".into(), |count| format!("{count:.1}"));
         println!("{name:<40} {:>9.1} {:>13} {:>10}", time(operation), text(now), text(then));
-        grown.extend(now.zip(then).and_then(|(now, then)| baseline::growth(name, now, then)));
+        grown.extend(now.zip(then).and_then(|(now, then)| baseline::regression(name, now, then)));
     }
     match found {
         Err(reason) => println!("hot_path: times only, nothing is compared: {reason}"),
@@ -77,7 +77,7 @@ fn compare() -> ExitCode {
 
 /// Counts and keeps what was found.
 fn write() -> ExitCode {
-    let written = counts::take().and_then(|found| {
+    let written = counts::count_all().and_then(|found| {
         let outcome = std::fs::write(BASELINE, found.to_string());
         outcome.map_err(|error| format!("{BASELINE}: {error}"))
     });

@@ -13,7 +13,7 @@ use peer::core::job::spec::Compression;
 use peer::core::row::change::Row;
 use peer::core::row::layout::RowLayout;
 use peer::core::row::minimal_image::MinimalImages;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableSchema};
@@ -53,15 +53,15 @@ pub fn all(transactions: u64) -> Vec<Operation> {
     let layout = RowLayout::new(&table);
     let items = rows::items(&layout, transactions);
     let count = transactions * rows::ROWS;
-    let mut all = on_the_source(&table, &items, count);
-    all.extend(on_the_wire(&items, count));
-    all.extend(on_the_target(&table, &items, count));
-    all.push(for_kafka(&table, &items, count));
-    all.extend(of_gtid_sets(transactions));
+    let mut all = source_operations(&table, &items, count);
+    all.extend(wire_operations(&items, count));
+    all.extend(target_operations(&table, &items, count));
+    all.push(kafka_operation(&table, &items, count));
+    all.extend(gtid_operations(transactions));
     all
 }
 
-fn on_the_source(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
+fn source_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
     let layout = RowLayout::new(table);
     let one = rows::row(&layout, 42, "one");
     let packets = rows::packets(items);
@@ -69,7 +69,7 @@ fn on_the_source(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operati
     other.name.table = "others".into();
     let reader = |table: &TableSchema| {
         let mut reader = OfflineReader::new(Scope::new(vec![(SchemaId(0), table.clone())]));
-        reader.take(&rows::first_packet(), drop).expect("it begins a dump");
+        reader.push(&rows::first_packet(), drop).expect("it begins a dump");
         reader
     };
     let decode = |name, table: &TableSchema, expected: u64| {
@@ -81,18 +81,18 @@ fn on_the_source(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operati
                     found += changes.len() as u64;
                 }
             };
-            reader.take(black_box(&packets), count_rows).expect("a dump");
+            reader.push(black_box(&packets), count_rows).expect("a dump");
             assert_eq!(found, expected, "updates that were read");
         })
     };
-    let filter = RowFilter::of("c1 > 100 AND c3 IN (7, 265) AND c9 IS NOT NULL", table).expect("it is understood");
+    let filter = RowFilter::new("c1 > 100 AND c3 IN (7, 265) AND c9 IS NOT NULL", table).expect("it is understood");
     let (filtered, split) = (one.clone(), one);
     vec![
         decode("decode an update", table, count),
         decode("pass over an update of another table", &other, 0),
         operation("decide a row by its filter", count, move || {
             for _ in 0..count {
-                let decided = filter.decides(black_box(&filtered)).expect("a row of the table");
+                let decided = filter.evaluate(black_box(&filtered)).expect("a row of the table");
                 assert_eq!(decided, Some(true));
             }
         }),
@@ -106,7 +106,7 @@ fn on_the_source(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operati
     ]
 }
 
-fn on_the_wire(items: &[Item], count: u64) -> Vec<Operation> {
+fn wire_operations(items: &[Item], count: u64) -> Vec<Operation> {
     let mut encoder = BatchEncoder::default();
     let plain = encode_batch(items, Compression::None, &mut encoder).expect("it is not too long");
     // Without the byte that says how it is packed.
@@ -159,25 +159,25 @@ fn minimal_items(images: &MinimalImages, items: &[Item]) -> Vec<Item> {
         let mut part = part.clone();
         part.changes
             .iter_mut()
-            .for_each(|change| *change = images.cut(change.clone()).expect("a row of the table"));
+            .for_each(|change| *change = images.minimize(change.clone()).expect("a row of the table"));
         Item::Txn(part)
     };
     items.iter().map(cut).collect()
 }
 
-fn on_the_target(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
+fn target_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
     let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table.clone()))));
     let effect = group(table, items).tables.remove(0);
     let afters: Vec<Row> = effect.updates.iter().map(|update| update.1.clone()).collect();
     assert_eq!(afters.len() as u64, count);
-    let events = RowEvents::of(&sql).expect("its columns go this way");
+    let events = RowEvents::new(&sql).expect("its columns go this way");
     let mut inserts = effect.clone();
     (inserts.inserts, inserts.updates) = (afters.clone(), Vec::new());
-    let minimal = MinimalImages::of(table).expect("its rows can be cut");
+    let minimal = MinimalImages::new(table).expect("its rows can be cut");
     let cut = minimal_items(&minimal, items);
     let cut_effect = group(table, &cut).tables.remove(0);
     assert_eq!(cut_effect.partials.len() as u64, count);
-    let cut_events = RowEvents::of(&sql).expect("its columns go this way");
+    let cut_events = RowEvents::new(&sql).expect("its columns go this way");
     let (cut_table, whole) = (table.clone(), items.to_vec());
     let (table, items) = (table.clone(), items.to_vec());
     let insert = Arc::clone(&sql);
@@ -210,7 +210,7 @@ fn on_the_target(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operati
     ]
 }
 
-fn for_kafka(table: &TableSchema, items: &[Item], count: u64) -> Operation {
+fn kafka_operation(table: &TableSchema, items: &[Item], count: u64) -> Operation {
     let mut encoder = Encoder::new(&RecordSpec::new("shop"), std::slice::from_ref(table)).expect("its columns can be written");
     let (items, mut records) = (items.to_vec(), Vec::new());
     operation("write an update as Debezium JSON", count, move || {
@@ -231,17 +231,17 @@ fn for_kafka(table: &TableSchema, items: &[Item], count: u64) -> Operation {
     })
 }
 
-fn of_gtid_sets(transactions: u64) -> Vec<Operation> {
+fn gtid_operations(transactions: u64) -> Vec<Operation> {
     let gtids: Vec<_> = (1..=transactions).map(rows::gtid).collect();
     // Every second one: as many intervals as members.
-    let holes: GtidSet = gtids.iter().step_by(2).fold(GtidSet::default(), |mut set, gtid| {
+    let holes: TransactionSet = gtids.iter().step_by(2).fold(TransactionSet::default(), |mut set, gtid| {
         set.add(gtid);
         set
     });
     let (asked, with_holes, merged) = (gtids.clone(), holes.clone(), gtids.clone());
     vec![
         operation("add a GTID to a set", transactions, move || {
-            let mut set = GtidSet::default();
+            let mut set = TransactionSet::default();
             for gtid in &gtids {
                 set.add(black_box(gtid));
             }

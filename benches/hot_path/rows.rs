@@ -2,7 +2,7 @@
 
 use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::gtid_set::{Gtid, SourceId};
+use peer::core::stream::gtid_set::{SourceId, TransactionId};
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::BinlogPosition;
@@ -64,12 +64,12 @@ pub fn row(layout: &RowLayout, key: u64, word: &str) -> Row {
 }
 
 /// The `number`th transaction of the source.
-pub fn gtid(number: u64) -> Gtid {
+pub fn gtid(number: u64) -> TransactionId {
     let source = SourceId::Server {
         uuid: UUID,
         tag: String::new(),
     };
-    Gtid::new(source, number)
+    TransactionId::new(source, number)
 }
 
 /// `transactions` of `ROWS` updates each, every one of another key.

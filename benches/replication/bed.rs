@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use crate::Options;
 use crate::measure::Meter;
 use crate::native::Replica;
-use crate::peers::{Build, Jobs, in_turn};
+use crate::peers::{Build, Jobs, rotated};
 use crate::report::Report;
 use crate::support::random::Random;
 use crate::support::servers::{Server, servers};
@@ -23,7 +23,7 @@ const POLL: Duration = Duration::from_millis(5);
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// A session whose statements are in no binlog.
-pub async fn quiet(server: Server) -> Conn {
+pub async fn unlogged_session(server: Server) -> Conn {
     let mut conn = server.conn().await;
     run(
         &mut conn,
@@ -71,8 +71,8 @@ pub async fn shell(line: &str) {
 }
 
 /// Makes the tables with their first rows, and a table for the last transaction.
-pub async fn make_tables(server: Server, schema: &str, tables: &[Table]) {
-    let mut conn = quiet(server).await;
+pub async fn create_tables(server: Server, schema: &str, tables: &[Table]) {
+    let mut conn = unlogged_session(server).await;
     run(&mut conn, &format!("DROP DATABASE IF EXISTS {schema}")).await;
     run(&mut conn, &format!("CREATE DATABASE {schema}; USE {schema}")).await;
     run(
@@ -96,9 +96,9 @@ pub async fn make_tables(server: Server, schema: &str, tables: &[Table]) {
     conn.disconnect().await.unwrap();
 }
 
-/// Keeps the target's tables as they are now, for `set_back`.
-async fn keep(workload: &Workload) {
-    let mut conn = quiet(servers().target).await;
+/// Keeps the target's tables as they are now, for `restore_target`.
+async fn save_target(workload: &Workload) {
+    let mut conn = unlogged_session(servers().target).await;
     for schema in &workload.schemas {
         run(&mut conn, &format!("DROP DATABASE IF EXISTS base_{schema}")).await;
         run(&mut conn, &format!("CREATE DATABASE base_{schema}")).await;
@@ -116,8 +116,8 @@ async fn keep(workload: &Workload) {
 }
 
 /// The target as it was before the backlog.
-pub async fn set_back(workload: &Workload) {
-    let mut conn = quiet(servers().target).await;
+pub async fn restore_target(workload: &Workload) {
+    let mut conn = unlogged_session(servers().target).await;
     for schema in &workload.schemas {
         run(&mut conn, &format!("TRUNCATE {schema}.done")).await;
         for table in &workload.tables {
@@ -131,7 +131,7 @@ pub async fn set_back(workload: &Workload) {
     conn.disconnect().await.unwrap();
 }
 
-pub async fn durable(server: Server, is_durable: bool) {
+pub async fn set_durability(server: Server, is_durable: bool) {
     let mut conn = server.conn().await;
     let (sync, flush) = if is_durable { (1, 1) } else { (0, 2) };
     run(
@@ -142,7 +142,7 @@ pub async fn durable(server: Server, is_durable: bool) {
 }
 
 async fn write_backlog(workload: &Workload) {
-    durable(servers().source, false).await;
+    set_durability(servers().source, false).await;
     let mut conn = servers().source.conn().await;
     run(&mut conn, &format!("USE {}", workload.schemas[0])).await;
     match workload.backlog {
@@ -155,7 +155,7 @@ async fn write_backlog(workload: &Workload) {
             }
         }
         Backlog::Concurrent(make) => {
-            durable(servers().source, true).await;
+            set_durability(servers().source, true).await;
             let session = async |number: u64| {
                 let (mut conn, mut random) = (servers().source.conn().await, Random(SEED + number));
                 run(&mut conn, "USE bench; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await;
@@ -183,11 +183,11 @@ async fn write_backlog(workload: &Workload) {
         run(&mut conn, &format!("INSERT INTO {schema}.done VALUES (1)")).await;
     }
     conn.disconnect().await.unwrap();
-    durable(servers().source, true).await;
+    set_durability(servers().source, true).await;
 }
 
 /// Waits until the target shows the last transaction of every schema.
-pub async fn arrived(schemas: &[String]) {
+pub async fn await_catch_up(schemas: &[String]) {
     let mut conn = servers().target.conn().await;
     let start = std::time::Instant::now();
     for schema in schemas {
@@ -221,11 +221,11 @@ pub async fn compare(schemas: &[String], tables: &[Table]) {
 pub async fn run_workload(workload: &Workload, options: &Options, builds: &[Build], report: &mut Report) {
     let (source, target) = (servers().source, servers().target);
     for schema in &workload.schemas {
-        make_tables(source, schema, &workload.tables).await;
-        make_tables(target, schema, &workload.tables).await;
+        create_tables(source, schema, &workload.tables).await;
+        create_tables(target, schema, &workload.tables).await;
     }
-    keep(workload).await;
-    run(&mut quiet(source).await, "RESET BINARY LOGS AND GTIDS").await;
+    save_target(workload).await;
+    run(&mut unlogged_session(source).await, "RESET BINARY LOGS AND GTIDS").await;
     let mut contestants = Vec::new();
     for build in builds {
         let mut jobs = Jobs::submit(build, workload.name, &workload.schemas);
@@ -237,25 +237,25 @@ pub async fn run_workload(workload: &Workload, options: &Options, builds: &[Buil
     let (source_pid, target_pid) = (pid(source).await, pid(target).await);
     for at in 0..options.runs {
         for workers in &options.workers {
-            set_back(workload).await;
+            restore_target(workload).await;
             let replica = Replica::prepare(*workers, options.is_zstd).await;
             let sent = source.status("Bytes_sent").await;
             let meter = Meter::start(source_pid, target_pid, Vec::new());
             replica.start().await;
-            arrived(&workload.schemas).await;
+            await_catch_up(&workload.schemas).await;
             let mut run = meter.end();
             run.wire_bytes = source.status("Bytes_sent").await - sent;
             report.add(workload, &format!("replica, {workers} workers"), run);
             replica.end().await;
             compare(&workload.schemas, &workload.tables).await;
         }
-        for jobs in in_turn(&contestants, at) {
-            set_back(workload).await;
+        for jobs in rotated(&contestants, at) {
+            restore_target(workload).await;
             jobs.rewind().await;
             let wire = jobs.wire_bytes();
             let meter = Meter::start(source_pid, target_pid, jobs.build().pids());
             jobs.resume();
-            arrived(&workload.schemas).await;
+            await_catch_up(&workload.schemas).await;
             let mut run = meter.end();
             run.wire_bytes = jobs.wire_bytes().saturating_sub(wire);
             report.add(workload, jobs.build().name(), run);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use crate::Options;
-use crate::bed::{compare, make_tables, pid, quiet, run as run_statement, shell};
+use crate::bed::{compare, create_tables, pid, run as run_statement, shell, unlogged_session};
 use crate::measure::{Meter, Run};
-use crate::peers::{Build, in_turn};
+use crate::peers::{Build, rotated};
 use crate::report::Report;
 use crate::support::guard;
 use crate::support::line::Line;
@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// What `with_slow_statements` adds to each statement, and to each 64 KiB of a long one.
 const STATEMENT_DELAY: Duration = Duration::from_millis(20);
 
-fn of_tables(name: &'static str, about: &'static str, tables: Vec<Table>) -> Workload {
+fn copy_workload(name: &'static str, about: &'static str, tables: Vec<Table>) -> Workload {
     Workload {
         name,
         about,
@@ -38,9 +38,9 @@ pub fn all(options: &Options) -> [Workload; 3] {
         table.columns.push_str(", KEY c_1 (c), KEY pad_1 (pad)");
     }
     [
-        of_tables("copy", "4 tables with an index, from nothing", plain),
-        of_tables("copy-indexed", "4 tables with three indexes, from nothing", indexed),
-        of_tables(
+        copy_workload("copy", "4 tables with an index, from nothing", plain),
+        copy_workload("copy-indexed", "4 tables with three indexes, from nothing", indexed),
+        copy_workload(
             "copy-tpcc",
             "the tables of TPC-C, from nothing",
             crate::tpcc::workload(options).tables,
@@ -52,15 +52,18 @@ pub async fn run(workload: &Workload, options: &Options, builds: &[Build], repor
     fill_source(workload).await;
     let (source_pid, target_pid) = (pid(servers().source).await, pid(servers().target).await);
     for at in 0..options.runs {
-        for (name, line) in rivals(&workload.tables).into_iter().filter(|_| !options.workers.is_empty()) {
-            empty().await;
+        for (name, line) in competitors(&workload.tables)
+            .into_iter()
+            .filter(|_| !options.workers.is_empty())
+        {
+            clear_target().await;
             let _ = std::fs::remove_dir_all(guard::folder().join("dump"));
             let meter = Meter::start(source_pid, target_pid, Vec::new());
             shell(&line).await;
             report.add(workload, name, meter.end());
             compare(&workload.schemas, &workload.tables).await;
         }
-        for build in in_turn(builds, at) {
+        for build in rotated(builds, at) {
             let file = build.job_file(workload.name, "bench", "snapshot");
             report.add(workload, build.name(), copy(build, workload, &file).await);
         }
@@ -70,7 +73,7 @@ pub async fn run(workload: &Workload, options: &Options, builds: &[Build], repor
 
 /// Copies through a proxy that delays each statement, as a target with many slow cores would, with several limits of connections.
 pub async fn with_slow_statements(options: &Options, builds: &[Build], report: &mut Report) {
-    let workload = of_tables("connections", "a copy to a slow target", oltp_tables(options.scaled(100_000)));
+    let workload = copy_workload("connections", "a copy to a slow target", oltp_tables(options.scaled(100_000)));
     fill_source(&workload).await;
     let proxy = Line::slow(servers().target.port, STATEMENT_DELAY).await;
     let build = builds.last().expect("the build under test");
@@ -87,24 +90,24 @@ pub async fn with_slow_statements(options: &Options, builds: &[Build], report: &
 }
 
 async fn fill_source(workload: &Workload) {
-    make_tables(servers().source, "bench", &workload.tables).await;
-    run_statement(&mut quiet(servers().source).await, "RESET BINARY LOGS AND GTIDS").await;
+    create_tables(servers().source, "bench", &workload.tables).await;
+    run_statement(&mut unlogged_session(servers().source).await, "RESET BINARY LOGS AND GTIDS").await;
 }
 
 /// Runs the job in `file`, which has the name of the workload.
 async fn copy(build: &Build, workload: &Workload, file: &str) -> Run {
-    empty().await;
+    clear_target().await;
     let meter = Meter::start(pid(servers().source).await, pid(servers().target).await, build.pids());
     build.ask(&["submit", file]);
-    copied(build, workload.name, workload.tables.len() + 1).await;
+    await_copy(build, workload.name, workload.tables.len() + 1).await;
     let run = meter.end();
     compare(&workload.schemas, &workload.tables).await;
     build.ask(&["purge", workload.name, "--yes", "--target"]);
     run
 }
 
-pub async fn empty() {
-    let mut conn = quiet(servers().target).await;
+pub async fn clear_target() {
+    let mut conn = unlogged_session(servers().target).await;
     for statement in [
         "DROP DATABASE IF EXISTS bench",
         "CREATE DATABASE bench",
@@ -115,7 +118,7 @@ pub async fn empty() {
 }
 
 /// Waits until the copy of every table stands on the target.
-pub async fn copied(build: &Build, job: &str, tables: usize) {
+pub async fn await_copy(build: &Build, job: &str, tables: usize) {
     let mut conn = servers().target.conn().await;
     let meta = build.meta_schema();
     let query = format!("SELECT COUNT(*) FROM {meta}.copy WHERE job = '{job}' AND state = 'done'");
@@ -130,7 +133,7 @@ pub async fn copied(build: &Build, job: &str, tables: usize) {
 }
 
 /// Returns the other tools, each with its shell command. All write the target's binary log, as `peer` does.
-fn rivals(tables: &[Table]) -> [(&'static str, String); 2] {
+fn competitors(tables: &[Table]) -> [(&'static str, String); 2] {
     let [dump, client] = ["PEER_BENCH_DUMP", "PEER_BENCH_CLIENT"].map(|name| std::env::var(name).unwrap());
     let [from, to] =
         [servers().source, servers().target].map(|server| format!("--user=root --host=127.0.0.1 --port={}", server.port));

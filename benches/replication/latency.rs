@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 
 use crate::Options;
-use crate::bed::{self, make_tables, quiet};
+use crate::bed::{self, create_tables, unlogged_session};
 use crate::native::Replica;
-use crate::peers::{Build, Jobs, in_turn};
+use crate::peers::{Build, Jobs, rotated};
 use crate::report::Report;
 use crate::support::servers::servers;
 use crate::workload::Table;
@@ -96,14 +96,14 @@ pub async fn run(rate: u64, options: &Options, builds: &[Build], report: &mut Re
             report.add_latency(rate, "replica, 4 workers", run_rate(rate, seconds).await);
             replica.end().await;
         }
-        for build in in_turn(builds, at) {
-            report.add_latency(rate, build.name(), of_build(build, rate, seconds).await);
+        for build in rotated(builds, at) {
+            report.add_latency(rate, build.name(), measure_build(build, rate, seconds).await);
         }
     }
     report.print_latency(rate);
 }
 
-pub async fn of_build(build: &Build, rate: u64, seconds: u64) -> Latency {
+pub async fn measure_build(build: &Build, rate: u64, seconds: u64) -> Latency {
     prepare().await;
     let jobs = Jobs::submit(build, &format!("latency-{rate}"), &["bench".into()]);
     let latency = run_rate(rate, seconds).await;
@@ -120,7 +120,7 @@ async fn prepare() {
         row: String::new(),
     }];
     for server in [servers().source, servers().target] {
-        make_tables(server, "bench", tables).await;
-        bed::run(&mut quiet(server).await, "RESET BINARY LOGS AND GTIDS").await;
+        create_tables(server, "bench", tables).await;
+        bed::run(&mut unlogged_session(server).await, "RESET BINARY LOGS AND GTIDS").await;
     }
 }

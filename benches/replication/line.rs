@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use peer::core::link::congestion::Congestion;
 
-use crate::bed::{arrived, compare, make_tables, quiet, run as run_statement};
+use crate::bed::{await_catch_up, compare, create_tables, run as run_statement, unlogged_session};
 use crate::measure::median;
 use crate::peers::{Build, Jobs, binaries};
 use crate::support::long_line::Line;
@@ -34,12 +34,12 @@ fn share(bytes: u64, time: Duration) -> f64 {
 
 /// Copies the table, and returns its share of the line and that of `other`.
 async fn copy_share(build: &Build, tables: &[Table], other: Option<&link::Flow>) -> [f64; 2] {
-    copy::empty().await;
+    copy::clear_target().await;
     let file = build.job_file("line-copy", "bench", "snapshot");
     let other_bytes = || other.map_or(0, link::Flow::bytes);
     let (began, before) = (Instant::now(), other_bytes());
     build.ask(&["submit", &file]);
-    copy::copied(build, "line-copy", 2).await;
+    copy::await_copy(build, "line-copy", 2).await;
     let shares = [tables[0].rows * ROW_BYTES, other_bytes() - before].map(|bytes| share(bytes, began.elapsed()));
     build.ask(&["purge", "line-copy", "--yes", "--target"]);
     compare(&["bench".into()], tables).await;
@@ -50,7 +50,7 @@ async fn copy_share(build: &Build, tables: &[Table], other: Option<&link::Flow>)
 async fn catch_up_share(build: &Build, rows: u64) -> (f64, f64) {
     let (schemas, tables) = (["bench".to_owned()], incompressible(0));
     for server in [servers().source, servers().target] {
-        make_tables(server, "bench", &tables).await;
+        create_tables(server, "bench", &tables).await;
     }
     let jobs = Jobs::submit(build, "line-backlog", &schemas);
     jobs.stop();
@@ -63,7 +63,7 @@ async fn catch_up_share(build: &Build, rows: u64) -> (f64, f64) {
     run_statement(&mut source, "INSERT INTO bench.done VALUES (1)").await;
     let began = Instant::now();
     jobs.resume();
-    let (mut arriving, mut slowest) = (std::pin::pin!(arrived(&schemas)), Duration::ZERO);
+    let (mut arriving, mut slowest) = (std::pin::pin!(await_catch_up(&schemas)), Duration::ZERO);
     while tokio::time::timeout(Duration::from_secs(1), &mut arriving).await.is_err() {
         let asked = Instant::now();
         build.ask(&["status", "line-backlog-0"]);
@@ -84,8 +84,8 @@ pub async fn run(options: &Options) {
             let build = Build::start(name, binary, options, Some(line));
             let label = format!("line, {:.1} % loss, {name}", loss as f64 / 100.0);
             if options.wants_part("line", "copy") || options.wants_part("line", "shared") {
-                make_tables(servers().source, "bench", &tables).await;
-                run_statement(&mut quiet(servers().source).await, "RESET BINARY LOGS AND GTIDS").await;
+                create_tables(servers().source, "bench", &tables).await;
+                run_statement(&mut unlogged_session(servers().source).await, "RESET BINARY LOGS AND GTIDS").await;
             }
             if options.wants_part("line", "copy") {
                 let mut shares = Vec::new();
@@ -113,7 +113,7 @@ pub async fn run(options: &Options) {
                 println!("{label}: catching up uses {share:.0} %, and `peer status` takes up to {slowest:.0} ms");
             }
             if options.wants_part("line", "latency") {
-                let latency = latency::of_build(&build, 50, options.scaled(15)).await;
+                let latency = latency::measure_build(&build, 50, options.scaled(15)).await;
                 println!("{label}: latency in ms at 50 transactions a second: {latency:.1?}");
             }
         }

@@ -71,7 +71,7 @@ impl Flow {
 }
 
 /// Returns the bytes per second that arrive over `line`.
-async fn carried(line: Line, memory_bytes: u64, congestion: Congestion, seconds: u64) -> f64 {
+async fn throughput(line: Line, memory_bytes: u64, congestion: Congestion, seconds: u64) -> f64 {
     let flow = Flow::start(&Bottleneck::new(line), memory_bytes, congestion).await;
     sleep(WARM_UP + line.delay * 2 * WARM_UP_ROUND_TRIPS).await;
     let (began, before) = (Instant::now(), flow.bytes());
@@ -113,7 +113,7 @@ pub async fn run(seconds: u64, wants: impl Fn(&str) -> bool) {
                 ("cubic", Congestion::Cubic),
                 ("capped", capped),
             ] {
-                let carried = carried(line, memory << 20, congestion, seconds).await;
+                let carried = throughput(line, memory << 20, congestion, seconds).await;
                 println!(
                     "link {mbit:>4} Mbit/s {round_trip_ms:>4} ms {:>4.1} % loss {memory:>3} MiB  {name:<8} {:>6.1} MB/s {:>4.0} %",
                     loss as f64 / 100.0,

@@ -102,7 +102,7 @@ impl Options {
     }
 
     /// Writes the files that were asked for, with what is known so far.
-    fn keep(&self, report: &Report) {
+    fn save(&self, report: &Report) {
         for (file, text) in [(&self.json, report.json()), (&self.svg, report.svg())] {
             if let Some(file) = file {
                 std::fs::write(file, text).unwrap_or_else(|error| panic!("{file}: {error}"));
@@ -119,7 +119,7 @@ impl Options {
 async fn main() {
     let options = Options::read();
     link::run(options.scaled(10), |name| options.wants(name)).await;
-    bed::durable(support::servers::servers().target, !options.is_relaxed).await;
+    bed::set_durability(support::servers::servers().target, !options.is_relaxed).await;
     if options.only.is_empty() || options.only.iter().any(|only| only.starts_with("line")) {
         line::run(&options).await;
     }
@@ -128,7 +128,7 @@ async fn main() {
     for workload in workload::all(&options) {
         if options.wants(workload.name) {
             bed::run_workload(&workload, &options, &builds, &mut report).await;
-            options.keep(&report);
+            options.save(&report);
         }
     }
     for workload in copy::all(&options) {
@@ -151,5 +151,5 @@ async fn main() {
         pauses::run().await;
     }
     report.print();
-    options.keep(&report);
+    options.save(&report);
 }

@@ -38,7 +38,7 @@ pub fn builds(options: &Options) -> Vec<Build> {
 }
 
 /// The contestants in the order of this run. They take turns in going first, so that a machine that drifts favours none.
-pub fn in_turn<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
+pub fn rotated<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
     contestants.iter().cycle().skip(run).take(contestants.len())
 }
 

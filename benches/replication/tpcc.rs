@@ -21,7 +21,7 @@ fn text(salt: u64, length: u64) -> String {
 }
 
 /// Expressions for the warehouse, the district and the number within it, of a table with `each` rows per district.
-fn place(each: u64) -> [String; 3] {
+fn key_expressions(each: u64) -> [String; 3] {
     [
         format!("({{n}} - 1) DIV {} + 1", each * 10),
         format!("({{n}} - 1) DIV {each} % 10 + 1"),
@@ -39,8 +39,11 @@ fn tables(items: u64, customers: u64) -> Vec<Table> {
     let address = format!("{}, {}, {}, 'CA', '123411111'", text(1, 15), text(2, 15), text(3, 15));
     let (undelivered, date) = (customers * 3 / 10, "'2026-01-01 08:00:00'");
     let delivered = customers - undelivered;
-    let ([w, d, c], [new_w, new_d, new_o], [line_w, line_d, line]) =
-        (place(customers), place(undelivered), place(customers * LINES));
+    let ([w, d, c], [new_w, new_d, new_o], [line_w, line_d, line]) = (
+        key_expressions(customers),
+        key_expressions(undelivered),
+        key_expressions(customers * LINES),
+    );
     let order = format!("({line} - 1) DIV {LINES} + 1");
     let stock_columns: String = (1..=10).map(|at| format!("dist_{at:02} CHAR(24), ")).collect();
     let stock_values: String = (1..=10).map(|at| format!("{}, ", text(at, 24))).collect();
@@ -58,7 +61,7 @@ fn tables(items: u64, customers: u64) -> Vec<Table> {
              FOREIGN KEY (w) REFERENCES warehouse (w)",
             format!(
                 "{}, {}, {address}, 0.1, 30000, {customers} + 1",
-                place(1)[..2].join(", "),
+                key_expressions(1)[..2].join(", "),
                 text(0, 8)
             ),
         ),

@@ -26,7 +26,7 @@ use crate::core::job::spec::{SourceSpec, Task};
 use crate::core::placement::ranking::rank;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::lag::BEHIND_MS;
 use crate::core::stream::retention::BinlogReport;
 use crate::flow::error::FlowError;
@@ -41,11 +41,11 @@ use crate::telemetry::metrics::BINLOG_TIME_LEFT;
 /// Interval at which the jobs are checked. Also the heartbeat interval of a binlog dump that feeds a relay log.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the source of a lagging job is queried for its binlog retention.
-const MEASURE_EVERY: Duration = Duration::from_secs(60);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before reconnecting after a lost connection.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Delay before retrying a rejected login. It is long because servers may lock an account after repeated wrong passwords.
-const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+const REFUSED_DELAY: Duration = Duration::from_secs(600);
 
 /// Returns the peer that monitors a job's binlog, or `None` if the job does not need the binlog.
 pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
@@ -123,7 +123,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
         }
         drop(before);
         for job in recorded {
-            if let Err(error) = block_in_place(|| peer.me().relays().of(&job).destroy()) {
+            if let Err(error) = block_in_place(|| peer.me().relays().log_of(&job).destroy()) {
                 warn!(%job, %error, "cannot delete a relay log that is no longer needed");
             }
         }
@@ -139,15 +139,17 @@ struct WatchedJob {
     job: JobId,
     source: SourceSpec,
     /// The transactions that the target is known to have; `None` if nothing is known.
-    durable: watch::Sender<Option<GtidSet>>,
+    durable: watch::Sender<Option<TransactionSet>>,
     report: watch::Sender<BinlogReport>,
 }
 
 impl WatchedJob {
     async fn run(peer: PeerHandle, job: JobId, source: SourceSpec) {
-        let oldest = source
-            .relay_bytes
-            .and_then(|_| block_in_place(|| peer.me().relays().of(&job).segments()).into_iter().next());
+        let oldest = source.relay_bytes.and_then(|_| {
+            block_in_place(|| peer.me().relays().log_of(&job).segments())
+                .into_iter()
+                .next()
+        });
         let (durable, report) = (
             watch::Sender::new(oldest.map(|segment| segment.from)),
             peer.reports().binlog_report(&job.name),
@@ -165,10 +167,12 @@ impl WatchedJob {
     /// Tracks the job's position and, while the job lags, measures how long the source will keep the binlog that the job needs.
     async fn follow(&self) {
         let (mut served_at, mut measure_at, mut holds) = (None, Instant::now(), BTreeMap::new());
-        let time_left = BINLOG_TIME_LEFT.of(&format!("{}/source", self.job.name));
+        let time_left = BINLOG_TIME_LEFT.with_label(&format!("{}/source", self.job.name));
         while let Some(record) = self.peer.jobs().view().get(&self.job.name).cloned() {
             let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
-            let ended_at = last.and_then(|last| GtidSet::parse(&last.applied).ok()).unwrap_or_default();
+            let ended_at = last
+                .and_then(|last| TransactionSet::parse(&last.applied).ok())
+                .unwrap_or_default();
             let served = self
                 .peer
                 .reports()
@@ -177,7 +181,8 @@ impl WatchedJob {
                 .and_then(|report| report.source);
             if let Some(served) = served.filter(|served| served.durable.seq > 0) {
                 served_at = Some(Instant::now());
-                self.durable.send_replace(GtidSet::parse(&served.durable.executed).ok());
+                self.durable
+                    .send_replace(TransactionSet::parse(&served.durable.executed).ok());
             } else if self.durable.borrow().is_none() && !ended_at.is_empty() {
                 self.durable.send_replace(Some(ended_at.clone()));
             }
@@ -201,26 +206,28 @@ impl WatchedJob {
                     .measure(ended_at, lag_ms)
                     .await
                     .is_err_and(|error| !error.is_connection_gone());
-                measure_at = Instant::now() + if is_refused { REFUSED_PAUSE } else { MEASURE_EVERY };
+                measure_at = Instant::now() + if is_refused { REFUSED_DELAY } else { MEASURE_INTERVAL };
             }
-            let relay_bytes = self
-                .source
-                .relay_bytes
-                .map(|limit| (block_in_place(|| self.peer.me().relays().of(&self.job).disk_bytes()), limit));
+            let relay_bytes = self.source.relay_bytes.map(|limit| {
+                (
+                    block_in_place(|| self.peer.me().relays().log_of(&self.job).disk_bytes()),
+                    limit,
+                )
+            });
             self.report.send_modify(|report| report.relay_bytes = relay_bytes);
             time_left.set(self.report.borrow().time_left_s());
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn measure(&self, mut applied: GtidSet, lag_ms: u64) -> Result<(), Error> {
+    async fn measure(&self, mut applied: TransactionSet, lag_ms: u64) -> Result<(), Error> {
         let Some(durable) = self.durable.borrow().clone() else {
             return Ok(());
         };
         applied.union(&durable);
         credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?, &applied).await?;
-        let kept = relay::reach(&self.peer.me().relays().of(&self.job), &extent.server_uuid, &applied);
+        let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
             .send_modify(|report| report.set_time_left(extent.time_left_ms(&kept, lag_ms)));
@@ -236,7 +243,7 @@ impl WatchedJob {
         let mut durable = self.durable.subscribe();
         while let Some(from) = durable.wait_for(Option::is_some).await.ok().and_then(|from| from.clone()) {
             let mut recording = std::pin::pin!(self.record_segment(bytes_max, from.clone()));
-            let recorded = match timeout(2 * RETRY_PAUSE, &mut recording).await {
+            let recorded = match timeout(2 * RETRY_DELAY, &mut recording).await {
                 Ok(recorded) => recorded,
                 Err(_) => {
                     self.set_fault(None);
@@ -248,24 +255,24 @@ impl WatchedJob {
                     self.set_fault(None);
                     continue;
                 }
-                Ok(false) => ("the relay log is full".into(), REFUSED_PAUSE),
+                Ok(false) => ("the relay log is full".into(), REFUSED_DELAY),
                 Err(error) if error.database_error().is_some_and(is_transient) => (error.message(), Duration::ZERO),
-                Err(error) => (error.message(), REFUSED_PAUSE),
+                Err(error) => (error.message(), REFUSED_DELAY),
             };
             self.set_fault(Some(fault));
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
             // Retry early if the job advances, because progress frees space in the relay log and shows that the login works.
             drop(timeout(pause, durable.wait_for(|now| now.as_ref() != Some(&from))).await);
         }
     }
 
-    async fn record_segment(&self, bytes_max: u64, from: GtidSet) -> Result<bool, FlowError> {
+    async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
         credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let (me, mut servers) = (self.peer.me(), ReplicaSet::of(&self.source));
-        let (server, log) = (servers.choose().await?, me.relays().of(&self.job));
+        let (server, log) = (servers.choose().await?, me.relays().log_of(&self.job));
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.
-        let options = ReaderOptions::of_job(
+        let options = ReaderOptions::for_job(
             me.cluster_id(),
             &self.job,
             hash64(&[me.node().0.as_bytes()]),

@@ -9,13 +9,13 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::Task;
 use crate::core::job::task_report::TaskBrief;
 use crate::core::member::Roster;
-use crate::gossip::Leaving;
+use crate::gossip::Departure;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;
 
 /// Maximum number of peers that are asked why a job has no owner. A higher limit collects the errors of more peers, but causes
 /// more requests in a large cluster. The value is an estimate.
-const ASKED_MAX: usize = 32;
+const PEERS_TO_ASK_MAX: usize = 32;
 
 #[derive(Clone, Debug)]
 pub struct ClusterView {
@@ -26,7 +26,7 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    pub fn of(membership: &Membership) -> Self {
+    pub fn new(membership: &Membership) -> Self {
         Self {
             roster: membership.roster().borrow().clone(),
             facts: membership.facts().borrow().clone(),
@@ -39,10 +39,10 @@ impl ClusterView {
     }
 
     /// Returns whether the peer has shut down after an operator asked it to leave or to drain.
-    pub fn has_left_for_good(&self, id: &NodeId) -> bool {
+    pub fn has_left_permanently(&self, id: &NodeId) -> bool {
         self.facts
             .iter()
-            .any(|peer| peer.id == *id && peer.leaving == Some(Leaving::ForGood))
+            .any(|peer| peer.id == *id && peer.leaving == Some(Departure::Permanent))
     }
 
     /// Returns the number of live peers, including this one.
@@ -62,7 +62,7 @@ impl ClusterView {
             Some(claim) => vec![claim.owner.clone()],
             None => {
                 let live = self.facts.iter().filter(|peer| peer.is_live());
-                live.map(|peer| peer.id.clone()).take(ASKED_MAX).collect()
+                live.map(|peer| peer.id.clone()).take(PEERS_TO_ASK_MAX).collect()
             }
         }
     }

@@ -16,8 +16,8 @@ use crate::actors::peer_context::PeerContext;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
-use crate::flow::join::joined;
-use crate::gossip::keys::{Fact, Leaving};
+use crate::flow::join::unwrap_join;
+use crate::gossip::keys::{Departure, Fact};
 use crate::store::database::Store;
 use crate::store::error::StoreError;
 use crate::wire::json::Json;
@@ -28,14 +28,14 @@ const SHOWN_MAX: Duration = Duration::from_secs(2);
 
 /// Timeout for a drain or leave request to another peer. Within this time, that peer must store its drain state or begin to
 /// leave.
-const ORDER_TIME_MAX: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The drain and leave state of this peer. Clones share it.
 #[derive(Clone)]
 pub struct Drain {
     me: PeerContext,
     store: Arc<Store>,
-    leaving: watch::Sender<Option<Leaving>>,
+    leaving: watch::Sender<Option<Departure>>,
     /// Locked during a change, so that the stored state and the published state stay consistent.
     change: Arc<Mutex<()>>,
 }
@@ -75,9 +75,9 @@ impl Drain {
         let _change = self.change.lock().await;
         let store = Arc::clone(&self.store);
         let stored = spawn_blocking(move || store.set_draining(is_draining)).await;
-        let is_changed = joined(stored).map_err(|error| error.fault())?;
+        let is_changed = unwrap_join(stored).map_err(|error| error.fault())?;
         // A peer that is leaving permanently keeps draining, even after `peer node undrain`.
-        let is_leaving = *self.leaving.borrow() == Some(Leaving::ForGood);
+        let is_leaving = *self.leaving.borrow() == Some(Departure::Permanent);
         self.me.publish(&Fact::Draining(is_draining || is_leaving));
         info!(is_draining, is_changed, "received a drain or undrain request");
         Ok(is_changed)
@@ -85,13 +85,13 @@ impl Drain {
 
     /// Requests a shutdown of this process. A peer that leaves permanently hands over its tasks first, and accepts tasks again if
     /// it is started later. A peer that restarts keeps its tasks. Only the first request takes effect; later calls return false.
-    pub fn leave(&self, leaving: Leaving) -> bool {
+    pub fn leave(&self, leaving: Departure) -> bool {
         let is_first = self.leaving.send_if_modified(|asked| {
             let is_first = asked.is_none();
             *asked = asked.or(Some(leaving));
             is_first
         });
-        if is_first && leaving == Leaving::ForGood {
+        if is_first && leaving == Departure::Permanent {
             self.me.publish(&Fact::Draining(true));
         }
         is_first
@@ -106,7 +106,7 @@ impl Drain {
         if self.me.is_self(peer) {
             return self.set(is_draining).await;
         }
-        self.order(peer, &Request::Drain { is_draining }).await
+        self.send_request(peer, &Request::Drain { is_draining }).await
     }
 
     /// Asks `peer`, which may be this peer, to shut down. See [`Self::leave`].
@@ -115,13 +115,13 @@ impl Drain {
     /// The peer did not respond, so the outcome is unknown.
     pub async fn leave_at(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Fault> {
         if self.me.is_self(peer) {
-            return Ok(self.leave(Leaving::of(is_restart)));
+            return Ok(self.leave(Departure::of(is_restart)));
         }
-        self.order(peer, &Request::Leave { is_restart }).await
+        self.send_request(peer, &Request::Leave { is_restart }).await
     }
 
     /// Sends a drain, undrain or leave request to another peer. Returns false if that peer was already in the requested state.
-    async fn order(&self, peer: &NodeId, order: &Request) -> Result<bool, Fault> {
+    async fn send_request(&self, peer: &NodeId, order: &Request) -> Result<bool, Fault> {
         let silent = |found: &str| {
             let fix = "check `peer members` to see whether the command took effect; it is safe to repeat";
             Fault::new(
@@ -136,17 +136,17 @@ impl Drain {
             .me
             .address_of(peer)
             .ok_or_else(|| silent("the peer's address is unknown"))?;
-        match timeout(ORDER_TIME_MAX, self.me.endpoint().ask(address, order)).await {
+        match timeout(REQUEST_TIMEOUT, self.me.endpoint().request(address, order)).await {
             Ok(Ok(Response::Drained { is_changed } | Response::Leaves { is_changed })) => Ok(is_changed),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
             Ok(Ok(_)) => Err(silent("an unexpected response")),
             Ok(Err(error)) => Err(silent(&error.to_string())),
-            Err(_) => Err(silent(&format!("no answer within {} s", ORDER_TIME_MAX.as_secs()))),
+            Err(_) => Err(silent(&format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))),
         }
     }
 
     /// Handles a drain or undrain request from another peer.
-    pub async fn answer(&self, is_draining: bool) -> Response {
+    pub async fn handle_request(&self, is_draining: bool) -> Response {
         match self.set(is_draining).await {
             Ok(is_changed) => Response::Drained { is_changed },
             Err(fault) => Response::Refused { fault: Json::new(fault) },
@@ -154,7 +154,7 @@ impl Drain {
     }
 
     /// Waits until this peer is asked to leave, and returns whether it leaves permanently or for a restart.
-    pub async fn leave_asked(&self) -> Leaving {
+    pub async fn leave_requested(&self) -> Departure {
         let mut asked = self.leaving.subscribe();
         let seen = asked.wait_for(Option::is_some).await.map(|asked| *asked);
         seen.ok().flatten().expect("the sender is this value's own")

@@ -19,7 +19,7 @@ use crate::mysql::expiry::login_end_ms;
 /// Interval at which the jobs are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval at which the expiry dates of each login are queried. A renewal can go unnoticed for up to this long.
-const ASK_EVERY: Duration = Duration::from_secs(3_600);
+const QUERY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Checks the expiry dates periodically until the future is dropped.
 pub(crate) async fn run(peer: PeerHandle) {
@@ -73,7 +73,7 @@ struct Answer {
 impl Logins {
     async fn ask(&mut self, server: &DatabaseSpec) -> Answer {
         let now = Instant::now();
-        self.0.retain(|(_, answer)| now < answer.asked_at + ASK_EVERY);
+        self.0.retain(|(_, answer)| now < answer.asked_at + QUERY_INTERVAL);
         if let Some((_, answer)) = self.0.iter().find(|(known, _)| known == server) {
             return *answer;
         }

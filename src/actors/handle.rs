@@ -29,11 +29,11 @@ use crate::core::alert::health::PeerHealth;
 use crate::core::health::judgement::HealthContext;
 use crate::core::ids::{JobInstanceId, NodeId};
 use crate::core::supervision::{ComponentState, Readiness};
-use crate::gossip::Leaving;
+use crate::gossip::Departure;
 use crate::gossip::membership::GOSSIP_COMPONENT;
 
 /// Timeout for asking the `tasks` actor whether it is idle. The answer is immediate unless the machine is overloaded.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a leaving peer checks whether its tasks have stopped.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -195,7 +195,7 @@ impl PeerHandle {
     /// Hands all tasks over to other peers. Returns whether this peer became idle within `limit`.
     pub async fn hand_over(&self, limit: Duration) -> bool {
         // Ignore the result. It is false only if this peer was already asked to leave.
-        let _ = self.drain.leave(Leaving::ForGood);
+        let _ = self.drain.leave(Departure::Permanent);
         let gone = async {
             while !self.is_idle().await {
                 sleep(IDLE_POLL_INTERVAL).await;
@@ -206,7 +206,7 @@ impl PeerHandle {
 
     /// Returns whether no task runs here. That is also true when the tasks actor is gone.
     async fn is_idle(&self) -> bool {
-        match self.tasks.call(TasksMsg::IsIdle, Some(IDLE_TIME_MAX)).await {
+        match self.tasks.call(TasksMsg::IsIdle, Some(IDLE_TIMEOUT)).await {
             Ok(CallResult::Success(is_idle)) => is_idle,
             Ok(CallResult::Timeout) => false,
             _ => true,

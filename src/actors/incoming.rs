@@ -28,7 +28,7 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SourceStatus;
 use crate::core::member::find;
 use crate::flow::error::FlowError;
-use crate::gossip::{Leaving, table_sync};
+use crate::gossip::{Departure, table_sync};
 use crate::mysql::credentials;
 use crate::mysql::group_primaries::with_primaries;
 use crate::mysql::stages::prerequisites;
@@ -45,7 +45,7 @@ use crate::wire::message::{Request, Response, SourceToSink, StreamKind, Subscrib
 const STREAMS_MAX: usize = 512;
 
 /// How long a peer may take to send its request on a stream that it opened.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Control streams without a request for this long are closed.
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -99,7 +99,7 @@ async fn serve(arrived: IncomingStream, own: &PeerHandle) {
 
 async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     let peer = stream.peer().clone();
-    let request = match timeout(REQUEST_TIME_MAX, stream.recv::<Subscribe>()).await {
+    let request = match timeout(REQUEST_TIMEOUT, stream.recv::<Subscribe>()).await {
         Ok(Ok(request)) => request,
         Ok(Err(error)) => return warn!(%peer, %error, "cannot read the subscription request"),
         Err(_) => return warn!(%peer, "no subscription request received"),
@@ -134,9 +134,9 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         incarnation: request.incarnation,
     };
     let (table, guarded) = (own.jobs().clone(), spec.clone());
-    let guard = Arc::new(move || GuardContext::of(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
+    let guard = Arc::new(move || GuardContext::new(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
     let flow = SourceArgs {
-        relay: spec.source.relay_bytes.map(|_| own.me().relays().of(&job)),
+        relay: spec.source.relay_bytes.map(|_| own.me().relays().log_of(&job)),
         job,
         rates: rates(spec.link.rate_bytes, shared_rate(&mut stream, &request.sink, own.me())),
         spec,
@@ -195,11 +195,11 @@ fn rates(own: u64, shared: Option<RateLimit>) -> Vec<RateLimit> {
 async fn control(mut stream: Stream, own: &PeerHandle) {
     while let Ok(received) = timeout(CONTROL_IDLE_MAX, stream.recv::<Request>()).await {
         let response = match received {
-            Ok(request) => answer_audited(request, stream.peer(), own).await,
+            Ok(request) => handle_audited(request, stream.peer(), own).await,
             Err(TransportError::Wire {
                 source: WireError::Malformed { reason, .. },
                 ..
-            }) => unreadable(own.name(), &reason),
+            }) => unsupported_request(own.name(), &reason),
             Err(_) => return,
         };
         if stream.send(&response).await.is_err() {
@@ -210,7 +210,7 @@ async fn control(mut stream: Stream, own: &PeerHandle) {
 
 /// Returns the error response for a request that this version cannot parse, because it comes from a newer version. The frame
 /// itself was complete, so the stream remains usable for further requests.
-fn unreadable(peer: &str, reason: &str) -> Response {
+fn unsupported_request(peer: &str, reason: &str) -> Response {
     let fault = Fault::new(
         ErrorCode::UnknownPeerRequest,
         format!("peer {peer}"),
@@ -221,9 +221,9 @@ fn unreadable(peer: &str, reason: &str) -> Response {
     Response::Refused { fault: Json::new(fault) }
 }
 
-async fn answer_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> Response {
-    let described = privileged::described(&request);
-    let response = answer(request, sender, own)
+async fn handle_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> Response {
+    let described = privileged::audit_subject(&request);
+    let response = handle_request(request, sender, own)
         .await
         .unwrap_or_else(|fault| Response::Refused { fault: Json::new(fault) });
     if let Some((action, job)) = described {
@@ -236,7 +236,7 @@ async fn answer_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> 
     response
 }
 
-async fn answer(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<Response, Fault> {
+async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<Response, Fault> {
     Ok(match request {
         Request::Ping => Response::Pong,
         Request::CallBack { address } => Response::CalledBack {
@@ -258,7 +258,7 @@ async fn answer(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<R
             is_able: can_serve(own.me(), &spec).await,
         },
         Request::Check { question } => Response::Checked {
-            report: Json::new(check::answer(own.me(), question.into_inner()).await),
+            report: Json::new(check::handle_check(own.me(), question.into_inner()).await),
         },
         Request::InspectTarget { job } => {
             let (record, spec) = privileged::known_job(own, &job).await?;
@@ -290,11 +290,11 @@ async fn answer(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<R
         }
         Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await,
         Request::Health => Response::Health {
-            health: Json::new(health::own(own)),
+            health: Json::new(health::local_health(own)),
         },
-        Request::Drain { is_draining } => own.drain().answer(is_draining).await,
+        Request::Drain { is_draining } => own.drain().handle_request(is_draining).await,
         Request::Leave { is_restart } => Response::Leaves {
-            is_changed: own.drain().leave(Leaving::of(is_restart)),
+            is_changed: own.drain().leave(Departure::of(is_restart)),
         },
         Request::Status { job } => own.reports().answer(&job).await,
     })
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_rate_of_a_job_without_one_leaves_the_rate_that_jobs_share() {
+    fn job_rate_change_keeps_shared_limit() {
         let shared = RateLimit::new(1000);
         let rates = rates(0, Some(shared.clone()));
         // Simulate the sender applying a rate change from the sink.

@@ -21,11 +21,11 @@ use crate::actors::requests::job_report::JobReports;
 use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::tasks::tasks_actor::{Tasks, TasksArgs};
-use crate::gossip::Leaving;
+use crate::gossip::Departure;
 use crate::store::database::Store;
 
 /// How long all tasks together may take to finish their current commits and release their fences.
-const STOP_TIME_MAX: Duration = Duration::from_secs(6);
+const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) struct PeerArgs {
     pub me: PeerContext,
@@ -77,10 +77,10 @@ impl JobActors {
 
     /// Lets the tasks finish their commits and release their fences, and cancels those that take too long. If the peer is
     /// restarting, its claims are kept.
-    pub(crate) async fn stop(&self, leaving: Leaving) {
+    pub(crate) async fn stop(&self, leaving: Departure) {
         self.placement.stop(None);
         let stop_all = |reply| TasksMsg::StopAll { leaving, reply };
-        if self.tasks.call(stop_all, Some(STOP_TIME_MAX)).await.is_err() {
+        if self.tasks.call(stop_all, Some(STOP_TIMEOUT)).await.is_err() {
             warn!("the tasks actor had already ended");
         }
         self.tasks.kill();

@@ -191,7 +191,7 @@ impl PeerContext {
     pub fn view(&self) -> ClusterView {
         ClusterView {
             observed_lags: self.observed_lags.borrow().clone(),
-            ..ClusterView::of(&self.membership)
+            ..ClusterView::new(&self.membership)
         }
     }
 
@@ -229,8 +229,8 @@ impl PeerContext {
     }
 
     /// Sends a request to another peer. Returns `None` if it does not respond within `limit`.
-    pub async fn ask(&self, peer: &NodeId, request: &Request, limit: Duration) -> Option<Response> {
-        timeout(limit, self.endpoint.ask(self.address_of(peer)?, request))
+    pub async fn request(&self, peer: &NodeId, request: &Request, limit: Duration) -> Option<Response> {
+        timeout(limit, self.endpoint.request(self.address_of(peer)?, request))
             .await
             .ok()?
             .ok()

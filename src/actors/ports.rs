@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wall_time_reads_as_rfc_3339() {
+    fn wall_time_formats_as_rfc3339() {
         let at = |millis| rfc3339(UNIX_EPOCH + Duration::from_millis(millis));
         assert_eq!(at(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(at(951_782_400_123), "2000-02-29T00:00:00.123Z");
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn random_text_has_the_wanted_length() {
+    fn random_hex_has_requested_length() {
         let ports = Ports {
             clock: Clock::new(|| UNIX_EPOCH),
             random: Arc::new(|| 0xabc),

@@ -7,12 +7,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::access::secret_policy::SecretUse;
 use crate::core::apply::conflict::TargetInspection;
-use crate::core::check::report::{CheckQuestion, CheckReport, NotReached};
+use crate::core::check::report::{CheckReport, CheckRequest, ConnectFailure};
 use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::job::spec::{SinkSpec, Task};
-use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::core::placement::reach::ServerLogin;
 use crate::flow::error::FlowError;
 use crate::flow::sink::OwnershipStore;
@@ -37,13 +37,13 @@ pub(crate) async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<
 }
 
 /// Tests a login. Returns the reason if it fails, and `None` if it succeeds.
-pub(crate) async fn try_login(login: ServerLogin) -> Option<NotReached> {
+pub(crate) async fn try_login(login: ServerLogin) -> Option<ConnectFailure> {
     match login {
-        ServerLogin::Mysql(database) => preflight::reach(&database).await,
+        ServerLogin::Mysql(database) => preflight::probe(&database).await,
         ServerLogin::Kafka(sink) if sink.is_stdout => None,
         ServerLogin::Kafka(sink) => {
             let error = Box::pin(kafka::connection::connect(&sink)).await.err()?;
-            Some(NotReached {
+            Some(ConnectFailure {
                 fault: error.fault(),
                 is_refused: error.disposition() == Disposition::Fatal,
             })
@@ -55,7 +55,7 @@ pub(crate) async fn try_login(login: ServerLogin) -> Option<NotReached> {
 ///
 /// # Errors
 /// The connection to a MySQL server was lost during the check.
-pub(crate) async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub(crate) async fn check(question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     match &question.spec.sink.kind {
         SinkSpec::Mysql(sink) => check_target(sink, question, now_us).await,
         SinkSpec::Kafka(sink) if sink.is_stdout => Ok(CheckReport::default()),
@@ -71,7 +71,7 @@ pub(crate) async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
 ///
 /// # Errors
 /// The same as for `check`.
-pub(crate) async fn writers(question: &CheckQuestion) -> Result<CheckReport, Error> {
+pub(crate) async fn writers(question: &CheckRequest) -> Result<CheckReport, Error> {
     let writers = match question.spec.sink.kind {
         SinkSpec::Mysql(_) => preflight::writers(&question.spec, &question.own).await?,
         SinkSpec::Kafka(_) => Vec::new(),
@@ -90,8 +90,8 @@ macro_rules! of_kind {
     ($self:ident.$method:ident($argument:ident)) => {{
         $self.permit().map_err(|error| error.fault())?;
         match $self.0 {
-            SinkSpec::Mysql(sink) => Ownership::of(sink).$method($argument).await.map_err(|error| error.fault()),
-            SinkSpec::Kafka(sink) => Box::pin(KafkaOwnership::of(sink).$method($argument))
+            SinkSpec::Mysql(sink) => Ownership::new(sink).$method($argument).await.map_err(|error| error.fault()),
+            SinkSpec::Kafka(sink) => Box::pin(KafkaOwnership::new(sink).$method($argument))
                 .await
                 .map_err(|error| error.fault()),
         }
@@ -123,11 +123,11 @@ impl OwnershipStore for TargetOwnership<'_> {
         of_kind!(self.earlier(request))
     }
 
-    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Fault> {
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Fault> {
         of_kind!(self.fence_out(request))
     }
 
-    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Fault> {
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Fault> {
         of_kind!(self.adopt(request))
     }
 

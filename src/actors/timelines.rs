@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
-use crate::core::health::judgement::{HealthContext, JobHealth, judge, sample};
+use crate::core::health::judgement::{HealthContext, JobHealth, evaluate, sample};
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::JobId;
 use crate::core::job::record::JobRecord;
@@ -24,13 +24,13 @@ pub struct Timelines(Arc<Mutex<BTreeMap<JobId, Timeline>>>);
 
 impl Timelines {
     /// Returns a job's timeline, which is empty before its first sample.
-    pub fn of(&self, record: &JobRecord) -> Timeline {
+    pub fn get(&self, record: &JobRecord) -> Timeline {
         self.lock().get(&record.job_id()).cloned().unwrap_or_default()
     }
 
-    pub fn judge(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
+    pub fn job_health(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
         let timelines = self.lock();
-        judge(
+        evaluate(
             job,
             timelines.get(&job.record.job_id()).unwrap_or(&Timeline::default()),
             context,

@@ -16,18 +16,18 @@ use crate::core::alert::notification::AlertNotification;
 
 /// Timeout for one delivery attempt. It also bounds how long a hanging attempt keeps another peer from taking over the delivery.
 /// The value is an estimate that allows for mail servers that delay their greeting by several seconds.
-const SEND_TIME_MAX: Duration = Duration::from_secs(20);
+const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends the notification, and returns once the receiver has accepted it.
 pub(super) async fn send(channel: &ReceiverChannel, notification: &AlertNotification, now_ms: u64) -> Result<(), DeliveryError> {
     let sent = async {
         match channel {
             ReceiverChannel::Command(program, arguments) => run(program, arguments, notification).await,
-            ReceiverChannel::Http(server, config) => webhook::post(server, config, notification, SEND_TIME_MAX).await,
+            ReceiverChannel::Http(server, config) => webhook::post(server, config, notification, SEND_TIMEOUT).await,
             ReceiverChannel::Mail(server, mail) => smtp::send(server, mail, notification, now_ms).await,
         }
     };
-    timeout(SEND_TIME_MAX, sent).await?
+    timeout(SEND_TIMEOUT, sent).await?
 }
 
 async fn run(program: &str, arguments: &[String], notification: &AlertNotification) -> Result<(), DeliveryError> {

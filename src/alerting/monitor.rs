@@ -21,13 +21,13 @@ use crate::core::ids::{Incarnation, NodeId};
 use crate::core::job::register::Register;
 
 /// The bounds of the pause between two evaluations.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+const DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 /// The pause after an evaluation is this many times as long as the evaluation took. This limits evaluation to 1% of a core when
 /// there are many jobs.
-const PAUSE_FACTOR: u32 = 100;
+const DELAY_FACTOR: u32 = 100;
 /// Interval at which peers are asked for their health. Asking more often would gain little, because peers check binlogs and
 /// certificates only once a minute.
-const HEALTH_EVERY: Duration = Duration::from_secs(30);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of incidents written concurrently, which leaves most of the job table's queue free for operators.
 const WRITES_MAX: usize = 32;
 
@@ -37,8 +37,8 @@ pub(crate) async fn run(peer: PeerHandle) {
     let _ = peer.me().await_first_sync().await;
     let mut evaluator = AlertEvaluator::default();
     loop {
-        sleep(PAUSE.0).await;
-        let (asked, ask_at) = (candidates(&peer), Instant::now() + HEALTH_EVERY);
+        sleep(DELAY.0).await;
+        let (asked, ask_at) = (candidates(&peer), Instant::now() + HEALTH_INTERVAL);
         let health = if health::is_evaluator(&peer).await {
             Some(health::ask_all(&peer).await)
         } else {
@@ -48,7 +48,7 @@ pub(crate) async fn run(peer: PeerHandle) {
         while Instant::now() < ask_at && candidates(&peer) == asked {
             let pause = match &health {
                 Some(health) => evaluate(&peer, &mut evaluator, health).await,
-                None => PAUSE.0,
+                None => DELAY.0,
             };
             sleep(pause).await;
         }
@@ -70,7 +70,7 @@ async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &Cl
         let readings = readings::measure(peer, health, &policy);
         evaluator.evaluate(&readings, &known, &policy, clock.now(), clock.wall_ms())
     });
-    let pause = (start.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+    let pause = (start.elapsed() * DELAY_FACTOR).clamp(DELAY.0, DELAY.1);
     for batch in changes.chunks(WRITES_MAX) {
         let written = join_all(batch.iter().map(|incident| record(peer, incident))).await;
         if let Some(error) = written.into_iter().find_map(Result::err) {

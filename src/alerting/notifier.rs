@@ -26,8 +26,8 @@ use crate::core::job::register::Register;
 use crate::core::wall_time::rfc3339;
 
 /// Delay after a round of notifications. It doubles with each consecutive failure.
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(32);
+const DELAY: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(32);
 /// Maximum wait between rounds if the job table does not change. It bounds how late a due reminder or an expired mute is noticed.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of notifications per round. Mutes and the choice of the sending peer are rechecked between rounds.
@@ -41,7 +41,7 @@ pub(crate) struct AlertNotifier {
     failures: usize,
 }
 
-struct Due {
+struct DueNotification {
     incident: Incident,
     event: AlertEvent,
     receipt_key: String,
@@ -74,11 +74,11 @@ impl AlertNotifier {
             // the backoff should not delay the next alert.
             let has_failed = notifier.failures != failures_before;
             let retry = if has_failed { notifier.failures } else { 0 };
-            sleep(Backoff::doubling(PAUSE, PAUSE_MAX).delay(u32::try_from(retry).unwrap_or(u32::MAX))).await;
+            sleep(Backoff::doubling(DELAY, DELAY_MAX).delay(u32::try_from(retry).unwrap_or(u32::MAX))).await;
         }
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<DueNotification> {
         let (table, now_ms) = (self.peer.jobs().view(), self.peer.wall_ms());
         let (policy, me) = (table.alert_policy(), self.peer.name());
         let due = table.records().filter_map(|record| {
@@ -90,7 +90,7 @@ impl AlertNotifier {
             if incident.rule == AlertRule::Test {
                 incident.summary = format!("{} Sent by {me}.", incident.summary);
             }
-            Some(Due {
+            Some(DueNotification {
                 incident,
                 event,
                 receipt_key,
@@ -111,7 +111,7 @@ impl AlertNotifier {
         let is_sender = self.is_sender().await;
         let mut all = self.due();
         all.retain(|due| is_sender || due.incident.rule == AlertRule::Test);
-        all.sort_by_key(|due| due.event.order(due.incident.rule));
+        all.sort_by_key(|due| due.event.sort_key(due.incident.rule));
         let first = self.failures % all.len().max(1);
         for due in all.iter().skip(first).take(ROUND_MAX) {
             if let Err(error) = self.deliver(due).await {
@@ -123,8 +123,8 @@ impl AlertNotifier {
         }
     }
 
-    async fn deliver(&self, due: &Due) -> Result<(), DeliveryError> {
-        let Due { incident, event, .. } = due;
+    async fn deliver(&self, due: &DueNotification) -> Result<(), DeliveryError> {
+        let DueNotification { incident, event, .. } = due;
         let (me, name) = (self.peer.me(), &self.receiver.name);
         let notification = AlertNotification::new(me.cluster_name(), incident, *event, &rfc3339(incident.opened_ms));
         channel::send(&self.receiver.channel, &notification, me.wall_ms()).await?;
@@ -132,7 +132,7 @@ impl AlertNotifier {
         let (record, write) = (incident.record_name(), receipt.write_key(Incarnation(0), &due.receipt_key));
         // Retry only the receipt, not the message. If the disk write fails, the job table keeps the receipt in memory.
         while let Err(JobTableError::Busy) = self.peer.jobs().publish(&record, write.clone()).await {
-            sleep(PAUSE).await;
+            sleep(DELAY).await;
         }
         info!(receiver = %name, alert = notification.title(), "alert delivered");
         Ok(())

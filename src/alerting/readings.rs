@@ -22,7 +22,7 @@ use crate::core::member::{Member, name_of};
 use crate::core::wall_time::parse_rfc3339;
 
 /// The alert rules that each represent one reason why a job makes no progress.
-const STANDSTILLS: [AlertRule; 6] = [
+const STALL_RULES: [AlertRule; 6] = [
     AlertRule::Stalled,
     AlertRule::Failed,
     AlertRule::Conflict,
@@ -40,11 +40,11 @@ pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertP
     let context = peer.health_context();
     for record in peer.jobs().view().records().filter(|record| record.is_alive()) {
         let (subject, job) = (AlertSubject::Job(record.name.clone()), view.summary(record));
-        for (rule, reading) in of_job(&job, &peer.timelines().judge(&job, &context), &view, health, now_ms) {
+        for (rule, reading) in job_readings(&job, &peer.timelines().job_health(&job, &context), &view, health, now_ms) {
             add(&subject, rule, reading);
         }
     }
-    for member in view.roster.iter().filter(|member| !view.has_left_for_good(&member.id)) {
+    for member in view.roster.iter().filter(|member| !view.has_left_permanently(&member.id)) {
         let subject = AlertSubject::Peer(member.name.clone());
         let end_ms = health.peers().get(&member.name).and_then(|health| health.certificate_end_ms);
         add(&subject, AlertRule::PeerGone, (!member.is_live()).then_some(Present(None)));
@@ -67,13 +67,13 @@ pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertP
     {
         add(&subject, AlertRule::PeerGone, Some(Unknown));
     }
-    for (name, token) in peer.access().tokens.table().living() {
+    for (name, token) in peer.access().tokens.table().active() {
         let subject = AlertSubject::Token(name.to_owned());
         let threshold_ms = policy.threshold_ms(&subject, AlertRule::Expiry);
         add(
             &subject,
             AlertRule::Expiry,
-            threshold_ms.and_then(|ms| of_token(token, ms, now_ms)),
+            threshold_ms.and_then(|ms| token_reading(token, ms, now_ms)),
         );
     }
     readings
@@ -94,14 +94,20 @@ fn unlisted_peer(record: &JobRecord, roster: &[Member]) -> Option<AlertSubject> 
 /// The readings of one job, by rule. `None` means that the rule's condition is not present.
 type JobReadings = Vec<(AlertRule, Option<AlertReading>)>;
 
-fn of_job(job: &JobSummary<'_>, judged: &JobHealth, view: &ClusterView, health: &ClusterHealth, now_ms: u64) -> JobReadings {
+fn job_readings(
+    job: &JobSummary<'_>,
+    judged: &JobHealth,
+    view: &ClusterView,
+    health: &ClusterHealth,
+    now_ms: u64,
+) -> JobReadings {
     if SourceBreach::of(job.record).is_some() {
         return vec![(AlertRule::OldSource, Some(Present(Some(ErrorCode::ClosedSourceWritten))))];
     }
     if judged.situation == JobSituation::Done || Cutover::has_retired(job.record) {
         return Vec::new();
     }
-    let mut readings = of_health(job, judged);
+    let mut readings = health_readings(job, judged);
     readings.push((AlertRule::Binlog, binlog(job, view, health)));
     if judged.situation != JobSituation::Stopped {
         readings.push((AlertRule::Expiry, logins(job, health, now_ms)));
@@ -110,7 +116,7 @@ fn of_job(job: &JobSummary<'_>, judged: &JobHealth, view: &ClusterView, health: 
 }
 
 /// Maps a job's health to readings for the alert rules.
-pub(crate) fn of_health(job: &JobSummary<'_>, judged: &JobHealth) -> JobReadings {
+pub(crate) fn health_readings(job: &JobSummary<'_>, judged: &JobHealth) -> JobReadings {
     let standstill = match judged.situation {
         JobSituation::Stopped | JobSituation::Done => return Vec::new(),
         JobSituation::Failed => Some(AlertRule::Failed),
@@ -129,10 +135,10 @@ pub(crate) fn of_health(job: &JobSummary<'_>, judged: &JobHealth) -> JobReadings
         (AlertRule::Verify, comparison),
     ];
     if let Some(cause) = standstill {
-        let code = job.ending_error().map(|error| error.code);
-        // Set the other rules in `STANDSTILLS` to `Unknown`, so that their incidents stay open. A job that is now stalled for a
+        let code = job.fatal_error().map(|error| error.code);
+        // Set the other rules in `STALL_RULES` to `Unknown`, so that their incidents stay open. A job that is now stalled for a
         // different reason has not recovered.
-        readings.extend(STANDSTILLS.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));
+        readings.extend(STALL_RULES.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));
     }
     readings
 }
@@ -160,7 +166,7 @@ fn health_of<'a>(peer: &NodeId, seen: &JobSummary<'_>, health: &'a ClusterHealth
 
 /// Returns a token's expiry reading. A token whose total lifetime is less than twice the alert threshold is assumed to be
 /// short-lived on purpose, and has no reading.
-fn of_token(token: &TokenRecord, threshold_ms: u64, now_ms: u64) -> Option<AlertReading> {
+fn token_reading(token: &TokenRecord, threshold_ms: u64, now_ms: u64) -> Option<AlertReading> {
     let end_ms = token.expires_at?.saturating_mul(1000);
     let lifetime_ms = end_ms.saturating_sub(parse_rfc3339(&token.at)?);
     (lifetime_ms / 2 >= threshold_ms).then_some(TimeLeft(end_ms.saturating_sub(now_ms)))
@@ -171,17 +177,17 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::core::health::judgement_tests::Scene;
+    use crate::core::health::judgement_tests::Fixture;
     use crate::core::ids::Incarnation;
     use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;
 
     #[test]
-    fn only_a_token_that_was_made_to_last_is_watched() {
+    fn short_lived_tokens_raise_no_expiry_alert() {
         let json = r#"{"is_removed":false,"name":"ci","role":"viewer","author":"","at":"1970-01-01T00:01:00Z","expires_at":80}"#;
         let token = serde_json::from_str(json).unwrap();
-        assert_eq!(of_token(&token, 10_000, 75_000), Some(TimeLeft(5_000)));
-        assert_eq!(of_token(&token, 10_001, 75_000), None);
+        assert_eq!(token_reading(&token, 10_000, 75_000), Some(TimeLeft(5_000)));
+        assert_eq!(token_reading(&token, 10_001, 75_000), None);
     }
 
     fn lone_peer() -> ClusterView {
@@ -206,16 +212,16 @@ mod tests {
         }
     }
 
-    /// Computes the reading for `rule`. `facts` holds the fields of a [`Scene`] and of its peer's health.
+    /// Computes the reading for `rule`. `facts` holds the fields of a [`Fixture`] and of its peer's health.
     fn reading(rule: AlertRule, facts: &Value) -> Option<AlertReading> {
-        let (scene, mut health) = (Scene::of(facts), ClusterHealth::default());
+        let (scene, mut health) = (Fixture::new(facts), ClusterHealth::default());
         health.add("a", serde_json::from_value(facts.clone()).unwrap(), (0, 0));
-        let readings = of_job(&scene.job(), &scene.judge(&scene.job()), &lone_peer(), &health, 100);
+        let readings = job_readings(&scene.job(), &scene.judge(&scene.job()), &lone_peer(), &health, 100);
         readings.into_iter().find(|found| found.0 == rule)?.1
     }
 
     #[test]
-    fn a_job_is_well_only_where_that_was_measured() {
+    fn unmeasured_job_is_not_reported_healthy() {
         use AlertRule::{Binlog, Expiry, Failed, Lag, Stalled, Verify};
         let compared = |rows, tables| json!({"verify": {"differences": rows, "failed_tables": tables, "compared_at": "t"}});
         for (rule, facts, expected) in [
@@ -247,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_gossip_has_dropped_is_still_gone() {
+    fn peer_dropped_by_gossip_is_still_reported_gone() {
         let incident = Incident::open(AlertSubject::Peer("a".into()), AlertRule::PeerGone, String::new(), None, 1);
         let record = incident.write(Incarnation(0)).apply(&incident.record_name(), None).unwrap();
         assert_eq!(unlisted_peer(&record, &[]), Some(incident.subject));

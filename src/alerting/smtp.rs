@@ -17,7 +17,7 @@ const REPLY_BYTES_MAX: u64 = 16 << 10;
 /// The first digit of a reply that accepts a command.
 const DONE: u16 = 2;
 /// The first digit of a reply that asks for more.
-const GO_ON: u16 = 3;
+const CONTINUE: u16 = 3;
 
 /// Sends the mail, and returns once the server has accepted the mail for at least one recipient.
 pub(super) async fn send(
@@ -31,20 +31,20 @@ pub(super) async fn send(
     let mut session = Session(BufReader::new(connect(server).await?));
     session.reply("the connection", DONE).await?;
     if server.tls == ReceiverTls::StartTls {
-        session.ask("EHLO", &hello, DONE).await?;
-        session.ask("STARTTLS", "STARTTLS", DONE).await?;
+        session.command("EHLO", &hello, DONE).await?;
+        session.command("STARTTLS", "STARTTLS", DONE).await?;
         // Discard the read buffer, so that plaintext received before the handshake is not mistaken for encrypted data.
         session = Session(BufReader::new(encrypt(server, session.0.into_inner()).await?));
     }
-    let extensions = session.ask("EHLO", &hello, DONE).await?;
+    let extensions = session.command("EHLO", &hello, DONE).await?;
     if let Some(user) = &mail.user {
         session.log_in(&extensions, user, &secret_of(server)?).await?;
     }
-    session.ask("MAIL", &format!("MAIL FROM:<{}>", mail.from), DONE).await?;
-    session.name_recipients(&mail.to).await?;
-    session.ask("DATA", "DATA", GO_ON).await?;
+    session.command("MAIL", &format!("MAIL FROM:<{}>", mail.from), DONE).await?;
+    session.send_recipients(&mail.to).await?;
+    session.command("DATA", "DATA", CONTINUE).await?;
     session
-        .ask("the message", &message(mail, domain, notification, now_ms), DONE)
+        .command("the message", &message(mail, domain, notification, now_ms), DONE)
         .await?;
     // The mail has already been accepted, so a failed `QUIT` does not matter.
     drop(session.write("QUIT").await);
@@ -68,10 +68,10 @@ struct Session(BufReader<ReceiverStream>);
 impl Session {
     /// Sends `RCPT TO` for each recipient. Fails only if all are rejected, so that one obsolete mailbox does not prevent
     /// delivery to the others.
-    async fn name_recipients(&mut self, recipients: &[String]) -> Result<(), DeliveryError> {
+    async fn send_recipients(&mut self, recipients: &[String]) -> Result<(), DeliveryError> {
         let mut refused = 0;
         for address in recipients {
-            match self.ask("RCPT", &format!("RCPT TO:<{address}>"), DONE).await {
+            match self.command("RCPT", &format!("RCPT TO:<{address}>"), DONE).await {
                 Ok(_) => {}
                 Err(error @ DeliveryError::Refused { .. }) if refused + 1 < recipients.len() => {
                     refused += 1;
@@ -87,16 +87,16 @@ impl Session {
         let last = if extensions.to_ascii_uppercase().contains(" PLAIN") {
             format!("AUTH PLAIN {}", BASE64.encode(format!("\0{user}\0{password}").as_bytes()))
         } else {
-            self.ask("AUTH", "AUTH LOGIN", GO_ON).await?;
-            self.ask("AUTH", &BASE64.encode(user.as_bytes()), GO_ON).await?;
+            self.command("AUTH", "AUTH LOGIN", CONTINUE).await?;
+            self.command("AUTH", &BASE64.encode(user.as_bytes()), CONTINUE).await?;
             BASE64.encode(password.as_bytes())
         };
-        self.ask("AUTH", &last, DONE).await.map(drop)
+        self.command("AUTH", &last, DONE).await.map(drop)
     }
 
     /// Sends a command line, and reads the reply. Errors quote `step` instead of the line, because the line may contain a
     /// password.
-    async fn ask(&mut self, step: &'static str, line: &str, expected: u16) -> Result<String, DeliveryError> {
+    async fn command(&mut self, step: &'static str, line: &str, expected: u16) -> Result<String, DeliveryError> {
         self.write(line).await?;
         self.reply(step, expected).await
     }

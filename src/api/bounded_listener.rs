@@ -20,33 +20,33 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::api::connection::{ClientKey, ConnectionOrigin, ListenSocket, Wire};
+use crate::api::connection::{ClientKey, ClientStream, ConnectionOrigin, ListenSocket};
 use crate::api::local_callers::LocalCallers;
 use crate::core::access::caller::Caller;
 
 /// How long a local user's role is cached for a connection. It must expire, because the user may be removed from the system group
 /// that grants the role. The value is an estimate.
-const CALLER_TIME_MAX: Duration = Duration::from_secs(60);
+const CALLER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Accepts connections, and assigns each a slot (`Place`).
+/// Accepts connections, and assigns each a slot (`ConnectionSlot`).
 pub struct BoundedListener {
     listen_socket: ListenSocket,
-    places: Arc<Places>,
+    slots: Arc<Slots>,
 }
 
-struct Places {
+struct Slots {
     count_max: usize,
     wait_max: Duration,
-    taken: Mutex<Taken>,
+    taken: Mutex<SlotTable>,
 }
 
 #[derive(Default)]
-struct Taken {
+struct SlotTable {
     next: u64,
-    by_number: BTreeMap<u64, Standing>,
+    by_number: BTreeMap<u64, SlotState>,
 }
 
-struct Standing {
+struct SlotState {
     client: ClientKey,
     /// When the connection began waiting for its client; `None` while a request is being served.
     waited_since: Option<Instant>,
@@ -56,17 +56,17 @@ struct Standing {
 
 /// A connection's slot in the listener. It is released when the last clone is dropped.
 #[derive(Clone)]
-pub struct Place(Arc<PlaceInner>);
+pub struct ConnectionSlot(Arc<SlotInner>);
 
-struct PlaceInner {
+struct SlotInner {
     number: u64,
-    places: Arc<Places>,
+    slots: Arc<Slots>,
 }
 
 /// The request handlers' view of a connection.
 #[derive(Clone)]
 pub struct Connection {
-    place: Place,
+    slot: ConnectionSlot,
     origin: ConnectionOrigin,
     /// The caller at the last lookup, and when that result expires.
     caller: Arc<tokio::sync::Mutex<Option<(Caller, Instant)>>>,
@@ -74,11 +74,11 @@ pub struct Connection {
 }
 
 /// A guard that marks the connection as being served, which protects it from eviction.
-pub struct Serving(Place);
+pub struct ServingGuard(ConnectionSlot);
 
 /// A connection that fails once it is evicted or has waited too long.
 pub struct BoundedStream {
-    stream: Wire,
+    stream: ClientStream,
     connection: Connection,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     deadline: Pin<Box<Sleep>>,
@@ -87,29 +87,29 @@ pub struct BoundedStream {
 impl BoundedListener {
     /// Limits the connections accepted from `listen_socket`.
     pub fn new(listen_socket: ListenSocket, count_max: usize, wait_max: Duration) -> Self {
-        let places = Places {
+        let slots = Slots {
             count_max,
             wait_max,
             taken: Mutex::default(),
         };
         Self {
             listen_socket,
-            places: Arc::new(places),
+            slots: Arc::new(slots),
         }
     }
 }
 
-impl Places {
-    fn lock(&self) -> MutexGuard<'_, Taken> {
+impl Slots {
+    fn lock(&self) -> MutexGuard<'_, SlotTable> {
         // Poisoning is harmless, because no code under the lock can leave the map half updated.
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Allocates a slot, evicting a waiting connection if necessary. Returns `None` if all slots are serving requests.
-    fn take(self: &Arc<Self>, client: ClientKey) -> Option<(Place, CancellationToken)> {
+    fn acquire(self: &Arc<Self>, client: ClientKey) -> Option<(ConnectionSlot, CancellationToken)> {
         let mut taken = self.lock();
         if taken.by_number.len() >= self.count_max {
-            let number = taken.longest_waited_for()?;
+            let number = taken.longest_waiting()?;
             if let Some(standing) = taken.by_number.remove(&number) {
                 standing.evicted.cancel();
             }
@@ -117,23 +117,23 @@ impl Places {
         let number = taken.next;
         taken.next += 1;
         let evicted = CancellationToken::new();
-        let standing = Standing {
+        let standing = SlotState {
             client,
             waited_since: Some(Instant::now()),
             wait_max: self.wait_max,
             evicted: evicted.clone(),
         };
         taken.by_number.insert(number, standing);
-        let place = PlaceInner {
+        let slot = SlotInner {
             number,
-            places: Arc::clone(self),
+            slots: Arc::clone(self),
         };
-        Some((Place(Arc::new(place)), evicted))
+        Some((ConnectionSlot(Arc::new(slot)), evicted))
     }
 }
 
-impl Taken {
-    fn longest_waited_for(&self) -> Option<u64> {
+impl SlotTable {
+    fn longest_waiting(&self) -> Option<u64> {
         let mut counts: HashMap<ClientKey, usize> = HashMap::new();
         for standing in self.by_number.values() {
             *counts.entry(standing.client).or_default() += 1;
@@ -147,43 +147,43 @@ impl Taken {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Marks the connection as serving a request until the returned guard is dropped.
-    pub fn serve(&self) -> Serving {
+    pub fn serve(&self) -> ServingGuard {
         self.wait_since(None);
-        Serving(self.clone())
+        ServingGuard(self.clone())
     }
 
     /// Changes this connection's wait limit, for when it is upgraded to another protocol.
     pub fn set_wait_max(&self, wait_max: Duration) {
-        if let Some(standing) = self.0.places.lock().by_number.get_mut(&self.0.number) {
+        if let Some(standing) = self.0.slots.lock().by_number.get_mut(&self.0.number) {
             standing.wait_max = wait_max;
         }
     }
 
     fn wait_since(&self, since: Option<Instant>) {
-        if let Some(standing) = self.0.places.lock().by_number.get_mut(&self.0.number) {
+        if let Some(standing) = self.0.slots.lock().by_number.get_mut(&self.0.number) {
             standing.waited_since = since;
         }
     }
 
     /// Returns when the connection will be closed for waiting too long; `None` while a request is being served.
     fn deadline(&self) -> Option<Instant> {
-        let taken = self.0.places.lock();
+        let taken = self.0.slots.lock();
         let standing = taken.by_number.get(&self.0.number)?;
         Some(standing.waited_since? + standing.wait_max)
     }
 }
 
-impl Drop for Serving {
+impl Drop for ServingGuard {
     fn drop(&mut self) {
         self.0.wait_since(Some(Instant::now()));
     }
 }
 
-impl Drop for PlaceInner {
+impl Drop for SlotInner {
     fn drop(&mut self) {
-        self.places.lock().by_number.remove(&self.number);
+        self.slots.lock().by_number.remove(&self.number);
     }
 }
 
@@ -194,15 +194,15 @@ impl Listener for BoundedListener {
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         loop {
             let (stream, origin) = self.listen_socket.accept().await;
-            let Some((place, evicted)) = self.places.take(origin.client()) else {
+            let Some((slot, evicted)) = self.slots.acquire(origin.client()) else {
                 // All slots are serving requests, so drop the new connection. The client may retry.
                 continue;
             };
             let bounded = BoundedStream {
                 stream,
-                deadline: Box::pin(sleep_until(place.deadline().unwrap_or_else(Instant::now))),
+                deadline: Box::pin(sleep_until(slot.deadline().unwrap_or_else(Instant::now))),
                 connection: Connection {
-                    place,
+                    slot,
                     origin: origin.clone(),
                     caller: Arc::default(),
                     evicted: evicted.clone(),
@@ -227,8 +227,8 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Connection {
 
 impl Connection {
     /// Returns the connection's slot, on which handlers mark that a request is being served.
-    pub fn place(&self) -> &Place {
-        &self.place
+    pub fn slot(&self) -> &ConnectionSlot {
+        &self.slot
     }
 
     pub fn origin(&self) -> &ConnectionOrigin {
@@ -246,7 +246,7 @@ impl Connection {
                 return caller.clone();
             }
             let caller = rules.caller(&self.origin).await;
-            *known = Some((caller.clone(), Instant::now() + CALLER_TIME_MAX));
+            *known = Some((caller.clone(), Instant::now() + CALLER_TIMEOUT));
             caller
         };
         let found = self.evicted.run_until_cancelled(looked_up).await;
@@ -265,7 +265,7 @@ impl BoundedStream {
             let reason = "the connection was closed to make room for a newer connection";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
         }
-        let Some(deadline) = self.connection.place.deadline() else {
+        let Some(deadline) = self.connection.slot.deadline() else {
             return poll;
         };
         if self.deadline.deadline() != deadline {
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_sends_a_byte_now_and_then_ends_all_the_same() {
+    async fn trickling_connection_times_out() {
         let (mut listener, address) = bounded(1, Duration::from_millis(200)).await;
         let mut client = TcpStream::connect(address).await.expect("connects");
         let (mut held, _) = listener.accept().await;
@@ -342,9 +342,9 @@ mod tests {
     /// With TLS, a flush writes or waits for the handshake.
     /// Without a deadline it would hold a task and a file descriptor forever.
     #[tokio::test]
-    async fn a_flush_that_waits_for_its_client_ends_too() {
+    async fn blocked_flush_times_out() {
         let key = ClusterKey::generate().expect("a key");
-        let certificate = HttpsCertificate::of_cluster(&key, vec!["db7".into()]).expect("a certificate");
+        let certificate = HttpsCertificate::from_cluster(&key, vec!["db7".into()]).expect("a certificate");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
         let listen_socket = ListenSocket::Tls(listener, certificate.server_config().expect("a configuration"));
@@ -357,12 +357,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_newcomer_gets_the_place_that_was_waited_for_longest_and_never_one_that_is_served() {
+    async fn new_connection_evicts_longest_idle_one() {
         let (mut listener, address) = bounded(2, Duration::from_secs(60)).await;
         let _clients = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("connects"));
         let (mut first, _) = listener.accept().await;
         let (mut second, _) = listener.accept().await;
-        let serving = first.connection().place().serve();
+        let serving = first.connection().slot().serve();
         let (mut third, _) = listener.accept().await;
         let error = second.read_u8().await.expect_err("its place is taken");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);

@@ -54,7 +54,7 @@ impl ConnectionOrigin {
     pub fn is_local(&self) -> bool {
         match self {
             Self::Socket { .. } => true,
-            Self::Tcp { socket, .. } => socket.other().ip().to_canonical().is_loopback(),
+            Self::Tcp { socket, .. } => socket.remote_addr().ip().to_canonical().is_loopback(),
         }
     }
 
@@ -66,18 +66,18 @@ impl ConnectionOrigin {
     pub fn client(&self) -> ClientKey {
         match self {
             Self::Socket { uid } => ClientKey::User(*uid),
-            Self::Tcp { socket, .. } => ClientKey::of_address(socket.other().ip()),
+            Self::Tcp { socket, .. } => ClientKey::from_address(socket.remote_addr().ip()),
         }
     }
 
-    fn of_tcp(stream: &TcpStream, from: SocketAddr, is_tls: bool) -> io::Result<Self> {
-        let socket = OwnSocket::of(stream, stream.local_addr()?, from)?;
+    fn from_tcp(stream: &TcpStream, from: SocketAddr, is_tls: bool) -> io::Result<Self> {
+        let socket = OwnSocket::new(stream, stream.local_addr()?, from)?;
         Ok(Self::Tcp { socket, is_tls })
     }
 }
 
 impl ClientKey {
-    fn of_address(address: IpAddr) -> Self {
+    fn from_address(address: IpAddr) -> Self {
         Self::Address(match address.to_canonical() {
             ip if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
@@ -90,7 +90,7 @@ impl fmt::Display for ConnectionOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket { .. } => f.write_str("the socket"),
-            Self::Tcp { socket, .. } => socket.other().ip().to_canonical().fmt(f),
+            Self::Tcp { socket, .. } => socket.remote_addr().ip().to_canonical().fmt(f),
         }
     }
 }
@@ -107,25 +107,25 @@ impl ListenSocket {
     }
 
     /// Accepts the next connection. Retries after errors such as too many open files.
-    pub async fn accept(&mut self) -> (Wire, ConnectionOrigin) {
+    pub async fn accept(&mut self) -> (ClientStream, ConnectionOrigin) {
         loop {
             // Getting the addresses fails if the client has already disconnected.
             let accepted = match self {
                 Self::Tcp(listener) => {
                     let (stream, from) = Listener::accept(listener).await;
-                    let origin = ConnectionOrigin::of_tcp(&stream, from, false);
-                    origin.map(|origin| (Wire::Tcp(stream), origin))
+                    let origin = ConnectionOrigin::from_tcp(&stream, from, false);
+                    origin.map(|origin| (ClientStream::Tcp(stream), origin))
                 }
                 Self::Tls(listener, config) => {
                     let (stream, from) = Listener::accept(listener).await;
-                    let origin = ConnectionOrigin::of_tcp(&stream, from, true);
+                    let origin = ConnectionOrigin::from_tcp(&stream, from, true);
                     let handshake = TlsAcceptor::from(Arc::clone(config)).accept(stream);
-                    origin.map(|origin| (Wire::Handshake(Box::new(handshake)), origin))
+                    origin.map(|origin| (ClientStream::Handshake(Box::new(handshake)), origin))
                 }
                 Self::Unix(listener) => {
                     let (stream, _) = Listener::accept(listener).await;
                     let user = stream.peer_cred();
-                    user.map(|user| (Wire::Unix(stream), ConnectionOrigin::Socket { uid: user.uid() }))
+                    user.map(|user| (ClientStream::Unix(stream), ConnectionOrigin::Socket { uid: user.uid() }))
                 }
             };
             if let Ok(accepted) = accepted {
@@ -136,7 +136,7 @@ impl ListenSocket {
 }
 
 /// The byte stream of a connection.
-pub enum Wire {
+pub enum ClientStream {
     Tcp(TcpStream),
     Unix(UnixStream),
     Handshake(Box<Accept<TcpStream>>),
@@ -145,7 +145,7 @@ pub enum Wire {
     Closed,
 }
 
-impl Wire {
+impl ClientStream {
     /// Finishes the handshake, if there is one.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut (dyn Duplex + Unpin)>> {
         if let Self::Handshake(handshake) = self {
@@ -171,14 +171,14 @@ trait Duplex: AsyncRead + AsyncWrite {}
 
 impl<T: AsyncRead + AsyncWrite> Duplex for T {}
 
-impl AsyncRead for Wire {
+impl AsyncRead for ClientStream {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let stream = ready!(self.poll_open(context))?;
         Pin::new(stream).poll_read(context, into)
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let stream = ready!(self.poll_open(context))?;
         Pin::new(stream).poll_write(context, bytes)
@@ -204,8 +204,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_with_many_addresses_is_one_client() {
-        let client = |address: &str| ClientKey::of_address(address.parse().expect("an address"));
+    fn machine_with_many_addresses_is_one_client() {
+        let client = |address: &str| ClientKey::from_address(address.parse().expect("an address"));
         for (one, other) in [
             ("127.0.0.1", "127.9.9.9"),
             ("127.0.0.1", "::1"),

@@ -37,7 +37,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::cluster::snapshot::RESTORE;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::{Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
+use crate::commands::{Command, CommandAnswer, CommandRunner, RequestContext, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -58,7 +58,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Bounds memory use by allowing only one snapshot-sized request body at a time. Only admins may send such a body.
 static LARGE_BODY: Semaphore = Semaphore::const_new(1);
 /// Paths that are answered however busy the peer is.
-const VITAL: [&str; 3] = ["/v1/health", "/v1/ready", "/metrics"];
+const UNLIMITED_PATHS: [&str; 3] = ["/v1/health", "/v1/ready", "/metrics"];
 
 /// Paths that are open to everyone and report only whether the process works.
 const OPEN: [&str; 2] = ["/v1/health", "/v1/ready"];
@@ -79,7 +79,7 @@ const PATH_CHARS_MAX: usize = 200;
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct Served {
+pub(super) struct HttpState {
     runner: Arc<dyn CommandRunner>,
     callers: LocalCallers,
     /// Work that outlives its request: shell sessions, and changes whose client has disconnected.
@@ -88,7 +88,7 @@ pub(super) struct Served {
 }
 
 /// A request's permit under `REQUESTS_MAX`; `None` for requests that are not counted.
-pub(super) type RequestPlace = Option<Arc<OwnedSemaphorePermit>>;
+pub(super) type RequestPermit = Option<Arc<OwnedSemaphorePermit>>;
 
 /// Serves until `stop` is cancelled, then finishes the requests in progress.
 ///
@@ -110,11 +110,11 @@ pub(super) async fn serve_routes(
     callers: LocalCallers,
     runner: Arc<dyn CommandRunner>,
     stop: CancellationToken,
-    routes: impl FnOnce(Served) -> Router,
+    routes: impl FnOnce(HttpState) -> Router,
 ) -> io::Result<()> {
     let listener = BoundedListener::new(listen_socket, CONNECTIONS_MAX, WAIT_MAX);
     let (closing, tasks) = (stop.clone(), TaskTracker::new());
-    let served = Served {
+    let served = HttpState {
         runner,
         callers,
         tasks: tasks.clone(),
@@ -134,21 +134,21 @@ pub(super) async fn serve_routes(
     }
 }
 
-fn router(served: Served, recorder: Metrics) -> Router {
+fn router(served: HttpState, recorder: Metrics) -> Router {
     let mut router = Router::new()
         .route("/v1/health", get(health))
         .route("/v1/ready", get(ready))
         .route(
             "/metrics",
-            get(move |State(served), Extension(asking)| metrics(served, asking, recorder)),
+            get(move |State(served), Extension(context)| metrics(served, context, recorder)),
         )
         .route(SHELL_PATH, post(open_shell))
         .route(JOB_ACTION, post(no_such_action))
         .route(PEER_ACTION, post(no_such_action));
     for (route, read) in Command::routes() {
-        let handler = move |State(served): State<Served>,
-                            Extension(asking): Extension<Asking>,
-                            Extension(place): Extension<RequestPlace>,
+        let handler = move |State(served): State<HttpState>,
+                            Extension(context): Extension<RequestContext>,
+                            Extension(slot): Extension<RequestPermit>,
                             names: RawPathParams,
                             RawQuery(query): RawQuery,
                             body: Bytes| async move {
@@ -158,9 +158,9 @@ fn router(served: Served, recorder: Metrics) -> Router {
                 query: query.unwrap_or_default(),
                 body: body.into(),
             };
-            match async { served.run(asking, place, read(&request)?).await }.await {
+            match async { served.run(context, slot, read(&request)?).await }.await {
                 Ok(answer) => Json(answer).into_response(),
-                Err(error) => refused(&error),
+                Err(error) => error_response(&error),
             }
         };
         let method = MethodFilter::try_from(route.method.clone()).expect("routes have standard methods");
@@ -171,29 +171,34 @@ fn router(served: Served, recorder: Metrics) -> Router {
     served.guard(router, page::routes())
 }
 
-impl Served {
+impl HttpState {
     /// Merges two routers. Requests to both are limited in size and number. Requests to `guarded` are also checked for coming
     /// from another website, and their caller is identified.
     pub(super) fn guard(self, guarded: Router<Self>, open: Router) -> Router {
-        let whole_requests = from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), serve_whole_requests);
+        let whole_requests = from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), buffer_request);
         guarded
             .layer(DefaultBodyLimit::disable())
             .layer(whole_requests.clone())
             .layer(from_fn_with_state(self.clone(), identify))
-            .layer(from_fn(turn_away_foreigners))
+            .layer(from_fn(reject_cross_site))
             .with_state(self)
             .merge(open.layer(whole_requests))
     }
 
-    pub(super) async fn run(&self, asking: Asking, place: RequestPlace, command: Command) -> Result<CommandAnswer, CommandError> {
+    pub(super) async fn run(
+        &self,
+        context: RequestContext,
+        slot: RequestPermit,
+        command: Command,
+    ) -> Result<CommandAnswer, CommandError> {
         if !command.access().is_change() {
-            return answer(&*self.runner, &asking, command).await;
+            return answer(&*self.runner, &context, command).await;
         }
         // Run the change in its own task: this future is dropped if the client disconnects, but the change must still be audited.
         let runner = Arc::clone(&self.runner);
         let done = self.tasks.spawn(async move {
-            let _place = place;
-            answer(&*runner, &asking, command).await
+            let _place = slot;
+            answer(&*runner, &context, command).await
         });
         done.await
             .unwrap_or_else(|error| Err(CommandError::not_ready("this peer", &error.to_string())))
@@ -204,7 +209,7 @@ async fn health() -> Response {
     Json(json!({ "ok": true, "reason": null })).into_response()
 }
 
-async fn ready(State(served): State<Served>) -> Response {
+async fn ready(State(served): State<HttpState>) -> Response {
     let readiness = served.runner.readiness();
     let reason = readiness.reason();
     let status = match reason {
@@ -215,13 +220,13 @@ async fn ready(State(served): State<Served>) -> Response {
     (status, Json(body)).into_response()
 }
 
-async fn metrics(served: Served, asking: Asking, recorder: Metrics) -> Response {
-    let access = Access::to_view(Role::Viewer, AccessScope::Jobs);
-    if let Err(error) = access.check(&asking.caller, "metrics") {
-        return refused(&error);
+async fn metrics(served: HttpState, context: RequestContext, recorder: Metrics) -> Response {
+    let access = Access::read(Role::Viewer, AccessScope::Jobs);
+    if let Err(error) = access.check(&context.caller, "metrics") {
+        return error_response(&error);
     }
-    let cluster = scrape::cluster_metrics(&*served.runner, &asking.caller).await;
-    let text = metrics_for(&asking.caller, recorder.render()) + &cluster;
+    let cluster = scrape::cluster_metrics(&*served.runner, &context.caller).await;
+    let text = metrics_for(&context.caller, recorder.render()) + &cluster;
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 
@@ -241,9 +246,9 @@ fn metrics_for(caller: &Caller, text: String) -> String {
 
 /// Upgrades the connection to a shell session. `peer shell` uses this over the Unix socket, or remotely over TLS.
 async fn open_shell(
-    State(served): State<Served>,
+    State(served): State<HttpState>,
     ConnectInfo(connection): ConnectInfo<Connection>,
-    Extension(asking): Extension<Asking>,
+    Extension(context): Extension<RequestContext>,
     mut request: Request,
 ) -> Response {
     let wanted = request
@@ -252,7 +257,7 @@ async fn open_shell(
         .is_some_and(|protocol| protocol == SHELL_PROTOCOL);
     let Some(upgrade) = request.extensions_mut().remove::<OnUpgrade>().filter(|_| wanted) else {
         let expected = format!("`Connection: upgrade` and `Upgrade: {SHELL_PROTOCOL}`");
-        return refused(&CommandError::usage(
+        return error_response(&CommandError::usage(
             "shell",
             "a request without an upgrade",
             &expected,
@@ -268,7 +273,7 @@ async fn open_shell(
     served.tasks.spawn(async move {
         // An error means that the client is gone.
         if let Ok(upgraded) = upgrade.await {
-            shell::serve_upgraded(TokioIo::new(upgraded), connection, asking.caller, token, peer).await;
+            shell::serve_upgraded(TokioIo::new(upgraded), connection, context.caller, token, peer).await;
         }
     });
     let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, SHELL_PROTOCOL)];
@@ -277,11 +282,11 @@ async fn open_shell(
 
 async fn no_such_page(request: Request) -> Response {
     let path: String = request.uri().path().chars().take(PATH_CHARS_MAX).collect();
-    let mut paths: Vec<String> = VITAL.iter().map(ToString::to_string).collect();
+    let mut paths: Vec<String> = UNLIMITED_PATHS.iter().map(ToString::to_string).collect();
     paths.extend(Command::routes().iter().map(|(route, _)| route.path_with("NAME")));
     paths.sort();
     paths.dedup();
-    refused(&CommandError::new(
+    error_response(&CommandError::new(
         CommandErrorKind::Unknown,
         Fault::new(
             ErrorCode::UnknownPath,
@@ -316,7 +321,7 @@ async fn no_such_action(request: Request) -> Response {
     let actions = routes.iter().filter(|(route, _)| route.method == Method::POST);
     let actions = actions.filter_map(|(route, _)| Some((route, route.path.strip_prefix(prefix.as_str())?)));
     let (routes, actions): (Vec<&Route>, Vec<&str>) = actions.unzip();
-    refused(&CommandError::usage(
+    error_response(&CommandError::usage(
         &format!("path `{path}`"),
         "no such action",
         &actions.join(", "),
@@ -326,7 +331,7 @@ async fn no_such_action(request: Request) -> Response {
 
 /// Builds the JSON response for an error. The error is also attached as an extension, so that the Nomad listener can render it as
 /// text instead.
-pub(super) fn refused(error: &CommandError) -> Response {
+pub(super) fn error_response(error: &CommandError) -> Response {
     let status = StatusCode::from_u16(error.kind.status()).expect("the kinds name valid statuses");
     let mut response = (status, Extension(error.clone()), Json(error)).into_response();
     if error.kind == CommandErrorKind::Unauthenticated {
@@ -338,7 +343,7 @@ pub(super) fn refused(error: &CommandError) -> Response {
 }
 
 /// Reads the whole body before handling a request. Until then the connection counts as waiting, and can be evicted.
-async fn serve_whole_requests(
+async fn buffer_request(
     State(requests): State<Arc<Semaphore>>,
     ConnectInfo(connection): ConnectInfo<Connection>,
     request: Request,
@@ -347,8 +352,8 @@ async fn serve_whole_requests(
     let (mut head, body) = request.into_parts();
     let is_admin = head
         .extensions
-        .get::<Asking>()
-        .is_some_and(|asking| asking.caller.may(Role::Admin));
+        .get::<RequestContext>()
+        .is_some_and(|context| context.caller.has_role(Role::Admin));
     let (bytes_max, _turn) = match is_admin && head.uri.path() == RESTORE.path {
         true => (SNAPSHOT_BYTES_MAX, Some(LARGE_BODY.acquire().await)),
         false => (JOB_TEXT_BYTES_MAX, None),
@@ -357,24 +362,24 @@ async fn serve_whole_requests(
         Ok(body) => body,
         Err(error) => {
             let found = format!("the body cannot be read: {error}");
-            return refused(&JobText::unfit("body", found));
+            return error_response(&JobText::invalid("body", found));
         }
     };
-    let is_vital = VITAL.contains(&head.uri.path());
-    let place = (!is_vital).then(|| requests.try_acquire_owned()).transpose();
-    let Ok(place) = place else {
+    let is_vital = UNLIMITED_PATHS.contains(&head.uri.path());
+    let slot = (!is_vital).then(|| requests.try_acquire_owned()).transpose();
+    let Ok(slot) = slot else {
         let found = format!("{REQUESTS_MAX} requests are already in progress");
-        return refused(&CommandError::not_ready("this peer", &found));
+        return error_response(&CommandError::not_ready("this peer", &found));
     };
-    let place: RequestPlace = place.map(Arc::new);
-    head.extensions.insert(place);
-    let _serving = connection.place().serve();
+    let slot: RequestPermit = slot.map(Arc::new);
+    head.extensions.insert(slot);
+    let _serving = connection.slot().serve();
     next.run(Request::from_parts(head, body.into())).await
 }
 
 /// Identifies the caller. If a token is present, it alone determines the identity.
 async fn identify(
-    State(served): State<Served>,
+    State(served): State<HttpState>,
     ConnectInfo(connection): ConnectInfo<Connection>,
     mut request: Request,
     next: Next,
@@ -385,13 +390,13 @@ async fn identify(
         _ if OPEN.contains(&request.uri().path()) => Caller::unknown(""),
         Some(token) => match caller_of_token(&*served.runner, &token, connection.origin()).await {
             Ok(caller) => caller,
-            Err(refusal) => return refused(&refusal),
+            Err(refusal) => return error_response(&refusal),
         },
         None => connection.caller(&served.callers).await,
     };
     let reason = request.headers().get(REASON_HEADER);
     let reason = reason.map_or_else(String::new, |text| String::from_utf8_lossy(text.as_bytes()).into_owned());
-    request.extensions_mut().insert(Asking { caller, reason });
+    request.extensions_mut().insert(RequestContext { caller, reason });
     next.run(request).await
 }
 
@@ -401,12 +406,12 @@ fn token_of(headers: &HeaderMap) -> Option<String> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
 }
 
-async fn turn_away_foreigners(ConnectInfo(connection): ConnectInfo<Connection>, request: Request, next: Next) -> Response {
+async fn reject_cross_site(ConnectInfo(connection): ConnectInfo<Connection>, request: Request, next: Next) -> Response {
     let is_tls = connection.origin().is_tls();
     // The `Host` check prevents DNS rebinding. It is needed only for local requests without a token, where the kernel identifies
     // the caller. An attacker's page has no token, and remote requests without a token get no role.
-    let is_any_name_fine = token_of(request.headers()).is_some() || !connection.origin().is_local();
-    match foreign(request.uri(), request.headers(), is_tls, is_any_name_fine) {
+    let allows_any_host = token_of(request.headers()).is_some() || !connection.origin().is_local();
+    match cross_site_reason(request.uri(), request.headers(), is_tls, allows_any_host) {
         None => next.run(request).await,
         Some(found) => {
             let fix =
@@ -418,7 +423,7 @@ async fn turn_away_foreigners(ConnectInfo(connection): ConnectInfo<Connection>, 
                 "a request that addresses this peer by its IP address or as localhost",
                 fix,
             );
-            refused(&CommandError::invalid(fault))
+            error_response(&CommandError::invalid(fault))
         }
     }
 }
@@ -427,11 +432,11 @@ async fn turn_away_foreigners(ConnectInfo(connection): ConnectInfo<Connection>, 
 /// URI or in a header is a name other than localhost; an attacker's DNS could point that name here. Second, the `Origin` differs
 /// from this address. Third, the browser marks the request as cross-site. The third check also catches images and links, which
 /// send no `Origin`.
-fn foreign(uri: &Uri, headers: &HeaderMap, is_tls: bool, is_any_name_fine: bool) -> Option<String> {
+fn cross_site_reason(uri: &Uri, headers: &HeaderMap, is_tls: bool, allows_any_host: bool) -> Option<String> {
     let text = |value: &HeaderValue| value.to_str().unwrap_or("").to_owned();
     let written = uri.authority().map(|authority| authority.as_str().to_owned());
     let hosts: Vec<String> = headers.get_all(header::HOST).iter().map(text).chain(written).collect();
-    if let Some(host) = hosts.iter().find(|host| !is_any_name_fine && !is_local_name(host)) {
+    if let Some(host) = hosts.iter().find(|host| !allows_any_host && !is_local_name(host)) {
         return Some(format!("host `{host}`"));
     }
     let site = headers.get("sec-fetch-site").map(text);
@@ -461,21 +466,21 @@ mod tests {
     const FETCH_SITE: header::HeaderName = header::HeaderName::from_static("sec-fetch-site");
 
     fn foreign(uri: &Uri, headers: &HeaderMap) -> Option<String> {
-        super::foreign(uri, headers, false, false)
+        super::cross_site_reason(uri, headers, false, false)
     }
 
     #[test]
-    fn a_name_is_fine_where_it_proves_nothing_and_a_foreign_page_never_is() {
+    fn cross_site_check_handles_host_names() {
         let path = Uri::from_static("/v1/jobs");
         let by_name = [(header::HOST, "db7:7422"), (header::ORIGIN, "https://db7:7422")];
-        assert_eq!(super::foreign(&path, &headers(&by_name), true, true), None);
-        assert!(super::foreign(&path, &headers(&by_name), true, false).is_some());
+        assert_eq!(super::cross_site_reason(&path, &headers(&by_name), true, true), None);
+        assert!(super::cross_site_reason(&path, &headers(&by_name), true, false).is_some());
         let page = [(header::HOST, "db7:7422"), (header::ORIGIN, "https://evil.example")];
-        assert!(super::foreign(&path, &headers(&page), true, true).is_some());
+        assert!(super::cross_site_reason(&path, &headers(&page), true, true).is_some());
     }
 
     #[test]
-    fn a_token_for_some_jobs_gets_the_metrics_of_these() {
+    fn scoped_token_sees_only_its_job_metrics() {
         let text = "# TYPE peer_x counter\npeer_x{task=\"shop-1/sink\"} 1\npeer_x{task=\"orders/sink\"} 2\npeer_jobs{state=\"done\"} 3\n";
         let jobs = JobPattern::parse("shop-*").expect("a pattern");
         let caller = Caller::token("ci", Role::Viewer, jobs, "");
@@ -494,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_localhost_are_let_in() {
+    fn ip_addresses_and_localhost_are_allowed() {
         let path = Uri::from_static("/v1/jobs");
         for host in ["127.0.0.1:7422", "[::1]:7422", "localhost:7422", "10.0.0.7", "LOCALHOST"] {
             assert_eq!(foreign(&path, &headers(&[(header::HOST, host)])), None, "{host}");
@@ -506,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_another_site_is_turned_away() {
+    fn cross_site_request_is_rejected() {
         let path = Uri::from_static("/v1/jobs");
         assert!(foreign(&path, &headers(&[(header::HOST, "evil.example:7422")])).is_some());
         assert!(foreign(&Uri::from_static("http://evil.example:7422/v1/jobs"), &HeaderMap::new()).is_some());

@@ -29,7 +29,7 @@ pub struct LocalCallers {
     /// The system group that has access, and the role of its members; `None` if no group is configured.
     group: Option<(String, Role)>,
     /// Whether users are also identified on loopback TCP, not only on the Unix socket.
-    is_tcp_asked: bool,
+    identifies_tcp: bool,
     /// The overflow uid. It gets no role over TCP, because it can represent any unmapped user.
     overflow: Uid,
     lookups: Arc<Semaphore>,
@@ -43,7 +43,7 @@ impl LocalCallers {
         Self {
             own: geteuid(),
             group,
-            is_tcp_asked: true,
+            identifies_tcp: true,
             overflow: Uid::from_raw(overflow.unwrap_or(usual)),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         }
@@ -51,16 +51,16 @@ impl LocalCallers {
 
     /// Restricts identification to the Unix socket, so that every TCP caller needs a token, even on loopback.
     #[must_use]
-    pub fn only_on_the_socket(self) -> Self {
+    pub fn socket_only(self) -> Self {
         Self {
-            is_tcp_asked: false,
+            identifies_tcp: false,
             ..self
         }
     }
 
     pub async fn caller(&self, origin: &ConnectionOrigin) -> Caller {
         let is_tcp = matches!(origin, ConnectionOrigin::Tcp { .. });
-        if is_tcp && !(self.is_tcp_asked && origin.is_local()) {
+        if is_tcp && !(self.identifies_tcp && origin.is_local()) {
             return Caller::unknown(&origin.to_string());
         }
         let place = Arc::clone(&self.lookups).acquire_owned().await;
@@ -79,7 +79,7 @@ impl LocalCallers {
             // There is no need to check group membership, because the socket's file mode admits only root, the owner and the
             // group.
             ConnectionOrigin::Socket { uid } => self.user(uid, true, origin),
-            ConnectionOrigin::Tcp { socket, .. } => match socket.other_user() {
+            ConnectionOrigin::Tcp { socket, .. } => match socket.remote_uid() {
                 Some(uid) => self.user(uid, false, origin),
                 None => Caller::unknown(&origin.to_string()),
             },

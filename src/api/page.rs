@@ -46,9 +46,9 @@ pub(crate) fn routes() -> Router {
 
 async fn serve(uri: Uri, headers: HeaderMap) -> Response {
     let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    let takes_gzip = encodings.is_some_and(|all| all.split(',').any(|encoding| encoding.trim() == "gzip"));
+    let accepts_gzip = encodings.is_some_and(|all| all.split(',').any(|encoding| encoding.trim() == "gzip"));
     match FILES.get(uri.path()) {
-        Some(file) => file.response(takes_gzip),
+        Some(file) => file.response(accepts_gzip),
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
@@ -82,7 +82,7 @@ impl PageFile {
         }
     }
 
-    fn response(&self, takes_gzip: bool) -> Response {
+    fn response(&self, accepts_gzip: bool) -> Response {
         let caching = match self.name {
             INDEX => "no-cache",
             _ => "public, max-age=31536000, immutable",
@@ -97,7 +97,7 @@ impl PageFile {
             // just before the operator clicks.
             (header::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
         ];
-        if takes_gzip {
+        if accepts_gzip {
             (headers, [(header::CONTENT_ENCODING, "gzip")], self.gzip.clone()).into_response()
         } else {
             (headers, self.plain.clone()).into_response()

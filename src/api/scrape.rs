@@ -1,7 +1,7 @@
 //! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary.
 
 use crate::commands::inspect::jobs::Jobs;
-use crate::commands::inspect::members::{MemberStanding, Members};
+use crate::commands::inspect::members::{MemberStatus, Members};
 use crate::commands::{Command, CommandAnswer, CommandRunner};
 use crate::core::access::caller::Caller;
 use crate::core::health::judgement::Attention;
@@ -19,7 +19,7 @@ pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller)
     let samples = ScrapeSamples::new();
     samples.add(&BUILD_INFO, &[env!("CARGO_PKG_VERSION")], 1.0);
     if let Ok(CommandAnswer::Members(view)) = members {
-        for state in MemberStanding::ALL {
+        for state in MemberStatus::ALL {
             let count = view.members.iter().filter(|member| member.state == state).count();
             samples.add(&MEMBERSHIP_PEERS, &[state.as_str()], count as f64);
         }

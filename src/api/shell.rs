@@ -26,7 +26,7 @@ use crate::api::shell_line::{self, ShellLine, ShellRequest};
 use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::commands::{AnswerText, Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
+use crate::commands::{AnswerText, Command, CommandAnswer, CommandRunner, RequestContext, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -114,7 +114,7 @@ pub async fn serve_upgraded(
     token: Option<String>,
     peer: ShellPeer,
 ) {
-    connection.place().set_wait_max(IDLE_MAX);
+    connection.slot().set_wait_max(IDLE_MAX);
     let (input, output) = tokio::io::split(stream);
     let session = Session {
         input: BufReader::new(input),
@@ -166,17 +166,17 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             (None, _) => String::new(),
         };
         let version = env!("CARGO_PKG_VERSION");
-        self.say(&format!("peer {version}; `help` lists the commands{act}\n{PROMPT}"))
+        self.write_line(&format!("peer {version}; `help` lists the commands{act}\n{PROMPT}"))
             .await?;
         loop {
             let text = match self.next_line().await? {
                 Input::Line(text) if may_be_command(&text) => text,
                 Input::Line(text) if text.contains(" HTTP/") => {
                     return self
-                        .say("\nthis is the shell, not HTTP; the HTTP API uses a different port\n")
+                        .write_line("\nthis is the shell, not HTTP; the HTTP API uses a different port\n")
                         .await;
                 }
-                Input::Line(_) | Input::NotText => return self.no_command().await,
+                Input::Line(_) | Input::NotText => return self.reject_protocol().await,
                 Input::TooLong => return self.too_long().await,
                 Input::End => return Ok(()),
             };
@@ -187,7 +187,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
     }
 
     /// Ends the session of a client that is speaking another protocol, so that its remaining input is not run as commands.
-    async fn no_command(&mut self) -> io::Result<()> {
+    async fn reject_protocol(&mut self) -> io::Result<()> {
         tracing::warn!(
             "shell session closed: the client sent data that is not a command; another program may have been tricked into \
              connecting"
@@ -199,18 +199,18 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             "a command in lower case letters, as UTF-8",
             "connect again and type `help`",
         );
-        self.say(&format!("{}\n", CommandError::invalid(fault))).await
+        self.write_line(&format!("{}\n", CommandError::invalid(fault))).await
     }
 
     /// Checks the challenge word that the client repeated from the greeting. A wrong word ends the session, so that the word
     /// cannot be guessed.
     async fn hello(&mut self, word: &str) -> io::Result<bool> {
         if self.word.as_ref().is_some_and(|own| own != word) {
-            self.no_command().await?;
+            self.reject_protocol().await?;
             return Ok(false);
         }
         self.word = None;
-        self.say(PROMPT).await?;
+        self.write_line(PROMPT).await?;
         Ok(true)
     }
 
@@ -227,7 +227,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
                 );
                 self.caller = caller;
                 self.token = Some(token.to_owned());
-                self.say(&text).await
+                self.write_line(&text).await
             }
             Err(refusal) => self.refuse(&refusal, is_json).await,
         }
@@ -243,7 +243,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         Ok(())
     }
 
-    fn unproven(&self) -> CommandError {
+    fn challenge_required(&self) -> CommandError {
         let fault = Fault::new(
             ErrorCode::ShellGreetingRequired,
             "this session",
@@ -261,7 +261,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
     async fn answer(&mut self, line: &str) -> io::Result<bool> {
         let is_json = shell_line::is_json(line);
         // Read the here-document even if the line is invalid, so that the job's text is not run as commands.
-        let text = match shell_line::text_end(line) {
+        let text = match shell_line::heredoc_terminator(line) {
             Some(end) => match self.job_text(&end).await? {
                 Some(text) => text,
                 None => return Ok(false),
@@ -269,7 +269,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             None => Ok(String::new()),
         };
         let (command, reason) = match shell_line::read(line) {
-            Ok(None) => return self.say(PROMPT).await.map(|()| true),
+            Ok(None) => return self.write_line(PROMPT).await.map(|()| true),
             Ok(Some(ShellLine { reason, request })) => match request {
                 ShellRequest::Quit => return Ok(false),
                 ShellRequest::Hello { word } => return self.hello(&word).await,
@@ -283,7 +283,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         let command = text.map(|text| with_job_text(command, text));
         match self.run_command(command, reason).await {
             Ok(answer) if is_json => self.json(&answer).await?,
-            Ok(answer) => self.say(&format!("{}{PROMPT}", answer.text(WIDTH_DEFAULT))).await?,
+            Ok(answer) => self.write_line(&format!("{}{PROMPT}", answer.text(WIDTH_DEFAULT))).await?,
             Err(error) => self.refuse(&error, is_json).await?,
         }
         Ok(true)
@@ -297,21 +297,21 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         let command = command?;
         self.identify().await?;
         // A caller without a role needs no challenge word, because the command is refused anyway.
-        if !command.access().only_views() && self.word.is_some() && self.caller.role().is_some() {
-            return Err(self.unproven());
+        if !command.access().is_read_only() && self.word.is_some() && self.caller.role().is_some() {
+            return Err(self.challenge_required());
         }
-        let _serving = self.connection.place().serve();
-        let asking = Asking {
+        let _serving = self.connection.slot().serve();
+        let context = RequestContext {
             caller: self.caller.clone(),
             reason: reason.unwrap_or_default(),
         };
-        answer(&*self.peer.runner, &asking, command).await
+        answer(&*self.peer.runner, &context, command).await
     }
 
     async fn help(&mut self, command: &[String], is_json: bool) -> io::Result<()> {
         match shell_line::help_text(command) {
             Ok(text) if is_json => self.json(&serde_json::json!({ "help": text })).await,
-            Ok(text) => self.say(&format!("{text}{PROMPT}")).await,
+            Ok(text) => self.write_line(&format!("{text}{PROMPT}")).await,
             Err(error) => self.refuse(&error, is_json).await,
         }
     }
@@ -334,19 +334,19 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
                 }
                 Input::NotText => is_text = false,
                 Input::TooLong => return self.too_long().await.map(|()| None),
-                Input::End => return self.no_end(end).await.map(|()| None),
+                Input::End => return self.missing_terminator(end).await.map(|()| None),
             }
         }
         Ok(Some(match (bytes > JOB_TEXT_BYTES_MAX, is_text) {
-            (true, _) => Err(JobText::unfit("job text", format!("{bytes} bytes"))),
-            (_, false) => Err(JobText::unfit("job text", "bytes that are not UTF-8".to_owned())),
+            (true, _) => Err(JobText::invalid("job text", format!("{bytes} bytes"))),
+            (_, false) => Err(JobText::invalid("job text", "bytes that are not UTF-8".to_owned())),
             _ => Ok(text),
         }))
     }
 
-    async fn no_end(&mut self, end: &str) -> io::Result<()> {
+    async fn missing_terminator(&mut self, end: &str) -> io::Result<()> {
         let found = format!("the input ended without a line containing only `{end}`, so nothing was done");
-        self.say(&format!("{}\n", JobText::unfit("job text", found))).await
+        self.write_line(&format!("{}\n", JobText::invalid("job text", found))).await
     }
 
     async fn too_long(&mut self) -> io::Result<()> {
@@ -359,22 +359,22 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             expected,
             "submit a job with `peer submit FILE`",
         );
-        self.say(&format!("{}\n", CommandError::invalid(fault))).await
+        self.write_line(&format!("{}\n", CommandError::invalid(fault))).await
     }
 
     async fn json(&mut self, body: &impl serde::Serialize) -> io::Result<()> {
         let text = serde_json::to_string(body).map_err(io::Error::other)?;
-        self.say(&format!("{text}\n{PROMPT}")).await
+        self.write_line(&format!("{text}\n{PROMPT}")).await
     }
 
     async fn refuse(&mut self, error: &CommandError, is_json: bool) -> io::Result<()> {
         if is_json {
             return self.json(error).await;
         }
-        self.say(&format!("{error}\n{PROMPT}")).await
+        self.write_line(&format!("{error}\n{PROMPT}")).await
     }
 
-    async fn say(&mut self, text: &str) -> io::Result<()> {
+    async fn write_line(&mut self, text: &str) -> io::Result<()> {
         let write = async {
             self.output.write_all(printable(text).as_bytes()).await?;
             self.output.flush().await
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_one_byte_over_the_bound_is_too_long() {
+    async fn overlong_line_is_rejected() {
         let mut fits = vec![b'a'; LINE_BYTES_MAX - 1];
         fits.push(b'\n');
         assert!(matches!(read_line(&mut &fits[..]).await.expect("reads"), Input::Line(_)));
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_protocols_begin_with_is_no_command() {
+    fn other_protocols_are_not_taken_for_commands() {
         for line in [
             "GET / HTTP/1.1",
             "Host: x",
@@ -490,14 +490,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_nobody_types_are_not_text() {
+    async fn binary_input_is_not_text() {
         for line in [&b"\x16\x03\x01\x02\n"[..], b"jobs\x07\n", b"\xc3\x28\n"] {
             assert_eq!(read_line(&mut &line[..]).await.expect("reads"), Input::NotText, "{line:?}");
         }
     }
 
     #[test]
-    fn telnet_commands_are_left_out_even_when_cut() {
+    fn telnet_commands_are_stripped_even_if_truncated() {
         assert_eq!(without_telnet(&[255, 253, 3, b'a', 255, 241, b'b']), b"ab");
         assert_eq!(without_telnet(&[b'a', 255, 253]), b"a");
         assert_eq!(without_telnet(&[b'a', 255]), b"a");

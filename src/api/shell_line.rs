@@ -74,7 +74,7 @@ pub(crate) enum ShellRequest {
 }
 
 /// Returns the terminator of the here-document that this line starts, even if the line is invalid; `None` if it starts none.
-pub(crate) fn text_end(line: &str) -> Option<String> {
+pub(crate) fn heredoc_terminator(line: &str) -> Option<String> {
     // `<< EOF` with a space is invalid, but the user will still send the job's text after it.
     let line = line.replace("<< ", "<<");
     let words = with_free_text(words(&line));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_split_at_blanks_outside_quotes() {
+    fn splits_at_whitespace_outside_quotes() {
         for text in [
             "status orders --json",
             "--json status orders",
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_needs_no_quotes() {
+    fn reason_needs_no_quotes() {
         let gtid = "3e11fa47-71ca-11e1-9e33-c80aa9429562:7";
         let expected = typed(&["skip", "orders", gtid, "--reason", "it's known"]);
         for reason in ["it's known", "\"it's known\"", "it's known --json"] {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_too_much_is_shown_with_the_form() {
+    fn wrong_argument_count_shows_usage() {
         for (text, found) in [
             ("pause", "pause JOB"),
             ("pause", "no JOB"),
@@ -297,26 +297,26 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_follows_has_its_end() {
+    fn parses_heredoc_terminator() {
         for text in [
             "submit --update --expect-version 3 <<'EOF'",
             "plan <<\"EOF\" --json",
             "grants <<EOF",
         ] {
-            assert_eq!(text_end(text).as_deref(), Some("EOF"), "{text}");
+            assert_eq!(heredoc_terminator(text).as_deref(), Some("EOF"), "{text}");
         }
-        assert_eq!(text_end("grants orders"), None);
+        assert_eq!(heredoc_terminator("grants orders"), None);
         assert_eq!(
-            text_end("submit --updat <<EOF").as_deref(),
+            heredoc_terminator("submit --updat <<EOF").as_deref(),
             Some("EOF"),
             "a refused line has a text, too"
         );
-        assert_eq!(text_end("submit << EOF").as_deref(), Some("EOF"));
-        assert_eq!(text_end("skip orders u:1 --reason see <<this"), None);
+        assert_eq!(heredoc_terminator("submit << EOF").as_deref(), Some("EOF"));
+        assert_eq!(heredoc_terminator("skip orders u:1 --reason see <<this"), None);
     }
 
     #[test]
-    fn help_is_had_in_every_usual_way() {
+    fn all_help_spellings_work() {
         for (text, command) in [("?", None), ("help", None), ("-h", None), ("status -h", Some("status"))] {
             let command = command.into_iter().map(str::to_owned).collect();
             assert_eq!(read_one(text), ShellRequest::Help { command }, "{text}");
@@ -339,7 +339,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_line_is_understood_or_refused_with_a_reason(text in ".{0,200}") {
+        fn arbitrary_line_parses_or_fails_with_reason(text in ".{0,200}") {
             if let Err(refusal) = read(&text) {
                 prop_assert!(!refusal.faults.0[0].fix.is_empty());
             }

@@ -22,7 +22,7 @@ const SCANS_MAX: usize = 4;
 const CONNECTING: &str = "02";
 
 /// Returns whether this system supports looking up the owner of a socket.
-pub(crate) fn is_known_here() -> bool {
+pub(crate) fn is_supported() -> bool {
     Path::new(TABLES[0]).exists()
 }
 
@@ -39,13 +39,13 @@ impl OwnSocket {
     ///
     /// # Errors
     /// The process has no file descriptor left.
-    pub fn of(socket: &impl AsFd, own: SocketAddr, other: SocketAddr) -> io::Result<Self> {
+    pub fn new(socket: &impl AsFd, own: SocketAddr, other: SocketAddr) -> io::Result<Self> {
         let file = File::from(socket.as_fd().try_clone_to_owned()?);
         let inode = file.metadata()?.ino();
         Ok(Self { own, other, inode })
     }
 
-    pub fn other(&self) -> SocketAddr {
+    pub fn remote_addr(&self) -> SocketAddr {
         self.other
     }
 
@@ -59,7 +59,7 @@ impl OwnSocket {
     /// then reuse its port. Once our end is gone, the port no longer identifies the sender.
     ///
     /// A scan can miss a socket, because the table changes while it is read, so scans are retried.
-    pub fn other_user(&self) -> Option<u32> {
+    pub fn remote_uid(&self) -> Option<u32> {
         let mut before = None;
         for _ in 0..SCANS_MAX {
             let now = self.scan_tables();
@@ -98,7 +98,7 @@ struct Holder {
 /// local and remote address, state, queues, timer, retransmits, user, timeouts, inode …
 fn holder(line: &str, end: SocketAddr, other: SocketAddr) -> Option<Holder> {
     let mut fields = line.split_ascii_whitespace().skip(1);
-    let is_it = address(fields.next()?)? == plain(end) && address(fields.next()?)? == plain(other);
+    let is_it = address(fields.next()?)? == unmapped(end) && address(fields.next()?)? == unmapped(other);
     if !is_it || fields.next()? == CONNECTING {
         return None;
     }
@@ -125,11 +125,11 @@ fn address(text: &str) -> Option<SocketAddr> {
         1 => IpAddr::from(Ipv4Addr::new(bytes[0], bytes[1], bytes[2], bytes[3])),
         _ => IpAddr::from(Ipv6Addr::from(bytes)),
     };
-    Some(plain(SocketAddr::new(ip, port)))
+    Some(unmapped(SocketAddr::new(ip, port)))
 }
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.
-fn plain(address: SocketAddr) -> SocketAddr {
+fn unmapped(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_a_connection_are_this_users_until_they_are_closed() {
+    fn finds_owner_of_both_ends_until_closed() {
         for listen in ["127.0.0.1:0", "[::1]:0", "[::]:0"] {
             let Ok(listener) = TcpListener::bind(listen) else { continue };
             let mut to = listener.local_addr().expect("is bound");
@@ -156,14 +156,14 @@ mod tests {
             }
             let mut client = TcpStream::connect(to).expect("connects");
             let (server, from) = listener.accept().expect("accepts");
-            let of_server = OwnSocket::of(&server, to, from).expect("has an inode");
-            let of_client = OwnSocket::of(&client, from, to).expect("has an inode");
-            assert_eq!(of_server.other_user(), Some(own_user()), "{listen}");
-            assert_eq!(of_client.other_user(), Some(own_user()), "{listen}");
+            let of_server = OwnSocket::new(&server, to, from).expect("has an inode");
+            let of_client = OwnSocket::new(&client, from, to).expect("has an inode");
+            assert_eq!(of_server.remote_uid(), Some(own_user()), "{listen}");
+            assert_eq!(of_client.remote_uid(), Some(own_user()), "{listen}");
             client.write_all(b"x").expect("writes");
             drop(client);
             assert_eq!(
-                of_server.other_user(),
+                of_server.remote_uid(),
                 None,
                 "{listen}: closed, and still in the table as root's"
             );
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gets_the_port_of_a_connection_that_was_cut_is_not_taken_for_its_client() {
+    async fn reused_port_is_not_attributed_to_old_client() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let to = listener.local_addr().expect("is bound");
         let connect = async |from: SocketAddr| {
@@ -182,21 +182,21 @@ mod tests {
         };
         let first = connect("127.0.0.1:0".parse().expect("an address")).await;
         let (cut, from) = listener.accept().await.expect("accepts");
-        let of_first = OwnSocket::of(&cut, to, from).expect("has an inode");
-        assert_eq!(of_first.other_user(), Some(own_user()));
+        let of_first = OwnSocket::new(&cut, to, from).expect("has an inode");
+        assert_eq!(of_first.remote_uid(), Some(own_user()));
         // Closes with a reset, which leaves the port free at once.
         first.set_zero_linger().expect("is set");
         drop(first);
         let _second = connect(from).await;
         let (server, again) = listener.accept().await.expect("accepts");
         assert_eq!(again, from);
-        let of_second = OwnSocket::of(&server, to, from).expect("has an inode");
-        assert_eq!(of_second.other_user(), Some(own_user()));
-        assert_eq!(of_first.other_user(), None, "this was another connection");
+        let of_second = OwnSocket::new(&server, to, from).expect("has an inode");
+        assert_eq!(of_second.remote_uid(), Some(own_user()));
+        assert_eq!(of_first.remote_uid(), None, "this was another connection");
     }
 
     #[test]
-    fn a_socket_without_an_inode_is_nobodys() {
+    fn socket_without_inode_has_no_owner() {
         let [end, other] = ["127.0.0.1:7422", "127.0.0.1:40000"].map(|text| text.parse().expect("an address"));
         let line = |uid: u32, inode: u64| {
             format!("   3: 0100007F:1CFE 0100007F:9C40 05 00000000:00000000 00:00000000 00000000 {uid:5}        0 {inode} 1 0")

@@ -61,7 +61,7 @@ impl PeerAddress {
     /// Returns the addresses to try if the user named no peer. The first is the data folder configured through `PEER_CONFIG` and
     /// `PEER_DATA_DIR`; without those, it is the folder that `peer start` would create here. The second is the data folder of an
     /// installed package, and the last is the default port.
-    pub fn usual() -> Vec<Self> {
+    pub fn defaults() -> Vec<Self> {
         let here = node::read_config(&NodeFlags::default()).ok().map(|config| config.socket());
         let is_named = ["PEER_CONFIG", "PEER_DATA_DIR"]
             .iter()
@@ -76,11 +76,11 @@ impl PeerAddress {
     }
 
     /// Whether traffic to this address can be read in transit.
-    pub fn is_readable_by_others(&self) -> bool {
+    pub fn is_insecure(&self) -> bool {
         matches!(self, Self::Tcp { host, is_tls: false, .. } if !is_loopback(host))
     }
 
-    pub fn is_in_clear(&self) -> bool {
+    pub fn is_plaintext(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: false, .. })
     }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_says_the_way_and_has_a_port() {
+    fn parses_scheme_and_port() {
         let cases = [
             ("10.0.0.1", "https://10.0.0.1:7422"),
             ("http://10.0.0.1:80/", "10.0.0.1:80"),
@@ -134,7 +134,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let named = PeerAddress::parse(&folder.path().display().to_string());
         assert_eq!(named.to_string(), folder.path().join("peer.sock").display().to_string());
-        assert!(PeerAddress::parse("http://db7").is_readable_by_others());
-        assert!(!PeerAddress::parse("127.0.0.1").is_readable_by_others());
+        assert!(PeerAddress::parse("http://db7").is_insecure());
+        assert!(!PeerAddress::parse("127.0.0.1").is_insecure());
     }
 }

@@ -13,7 +13,7 @@ use crate::cli::init::Init;
 use crate::cli::keygen::Keygen;
 use crate::cli::mirror::Mirror;
 use crate::cli::secret::SecretCommand;
-use crate::cli::shell::ShellOfPeer;
+use crate::cli::shell::ShellArgs;
 use crate::commands::help;
 use crate::commands::syntax::{ClusterCommand, CommandSyntax};
 use crate::node::flags::NodeFlags;
@@ -108,7 +108,7 @@ pub enum CliCommand {
         command: SecretCommand,
     },
     /// Open an interactive shell on a peer
-    Shell(ShellOfPeer),
+    Shell(ShellArgs),
     /// Print a completion script
     #[command(after_help = "Example: peer completions bash > /etc/bash_completion.d/peer")]
     Completions {
@@ -192,19 +192,19 @@ mod tests {
     }
 
     #[test]
-    fn the_arguments_are_consistent() {
+    fn arguments_are_consistent() {
         definition().debug_assert();
     }
 
     #[test]
-    fn global_flags_may_stand_anywhere() {
+    fn global_flags_work_in_any_position() {
         for words in [["peer", "--json", "status", "orders"], ["peer", "status", "orders", "--json"]] {
             assert!(Cli::try_parse_from(words).expect("good").json);
         }
     }
 
     #[test]
-    fn join_takes_several_seeds_or_leaves_them_to_the_file() {
+    fn join_accepts_zero_or_more_seeds() {
         assert!(Cli::try_parse_from(["peer", "join", "--config", "cluster.toml"]).is_ok());
         let cli = Cli::try_parse_from(["peer", "join", "--seed", "a", "--seed", "b:1", "--meta", "rack=r1"]).expect("good");
         let CliCommand::Join { seeds, flags } = cli.command else {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_has_a_time_people_write() {
+    fn wait_timeout_accepts_units() {
         let cli = Cli::try_parse_from(["peer", "submit", "f", "--wait", "--timeout", "90s"]).expect("good");
         let CliCommand::Peer(CommandSyntax::Plain(Command::Submit(flags))) = cli.command else {
             panic!("not a submit")

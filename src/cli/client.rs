@@ -27,9 +27,9 @@ use crate::core::fault::Fault;
 use crate::core::printable::one_line;
 
 /// Added to the peer's own timeout for a command, so that the peer's timeout error arrives before the client gives up.
-const ANSWER_MARGIN: Duration = Duration::from_secs(5);
+const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
 /// Maximum size of an answer. A status with a thousand tables is about 200 KiB.
-const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const HEADING: &str = "Connection options";
 
@@ -70,11 +70,11 @@ impl Client {
     /// The token's file cannot be read.
     pub fn new(flags: &PeerFlags) -> Result<Self, CommandError> {
         let named = flags.address.as_deref().filter(|address| !address.is_empty());
-        let addresses = named.map_or_else(PeerAddress::usual, |address| vec![PeerAddress::parse(address)]);
+        let addresses = named.map_or_else(PeerAddress::defaults, |address| vec![PeerAddress::parse(address)]);
         Ok(Self {
             addresses,
             trust: Trust {
-                is_anybody_fine: false,
+                trusts_any_peer: false,
                 ca: flags.ca.clone(),
                 peer_user: flags.peer_user.clone(),
             },
@@ -88,7 +88,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::new`].
-    pub fn of_other_cluster(flags: &PeerFlags) -> Result<Self, CommandError> {
+    pub fn for_other_cluster(flags: &PeerFlags) -> Result<Self, CommandError> {
         let token = flags.token_file.as_deref().map(read_token).transpose()?;
         Ok(Self {
             token: token.map(|token| token.trim().to_owned()),
@@ -101,17 +101,17 @@ impl Client {
     ///
     /// # Errors
     /// No peer answered (exit 3), or it refused (exit 1).
-    pub fn ask(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
+    pub fn request(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
         command_runtime()?.block_on(self.exchange(request, time_max))
     }
 
     async fn exchange(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
-        let limit = time_max + ANSWER_MARGIN;
+        let limit = time_max + RESPONSE_MARGIN;
         let method = request.route.method.clone();
         let asked = async {
             let (address, response) = self.send(method, &request.target(), &request.body, None).await?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(|error| no_peer(&address, &error.to_string()))?.to_bytes();
             Ok((status, String::from_utf8_lossy(&body).into_owned()))
         };
@@ -126,18 +126,18 @@ impl Client {
     /// Runs a command on the peer, and parses the answer.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// As [`Client::request`].
     pub fn run<C: PeerCommand>(&self, command: &C) -> Result<C::Answer, CommandError> {
-        let json = self.ask(&HttpRequest::of(command), C::TIME_MAX)?;
+        let json = self.request(&HttpRequest::new(command), C::TIMEOUT)?;
         serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))
     }
 
     /// Like [`Client::run`], for async callers. Also returns the answer's JSON unchanged.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// As [`Client::request`].
     pub async fn fetch<C: PeerCommand>(&self, command: &C) -> Result<(String, C::Answer), CommandError> {
-        let json = self.exchange(&HttpRequest::of(command), C::TIME_MAX).await?;
+        let json = self.exchange(&HttpRequest::new(command), C::TIMEOUT).await?;
         let answer = serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))?;
         Ok((json, answer))
     }
@@ -149,10 +149,10 @@ impl Client {
     /// As [`connect`].
     pub async fn connect_to(&self, address: &PeerAddress, must_be_trusted: bool) -> Result<Box<dyn Duplex>, CommandError> {
         if must_be_trusted {
-            check_secrecy(address)?;
+            require_secure(address)?;
         }
         let trust = Trust {
-            is_anybody_fine: !must_be_trusted,
+            trusts_any_peer: !must_be_trusted,
             ..self.trust.clone()
         };
         connect(address, &trust).await
@@ -165,7 +165,7 @@ impl Client {
     /// Opens a connection to the peer's shell.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// As [`Client::request`].
     pub async fn open_shell(&self) -> Result<TokioIo<Upgraded>, CommandError> {
         let (address, response) = self.send(Method::POST, SHELL_PATH, &[], Some(SHELL_PROTOCOL)).await?;
         let status = response.status();
@@ -191,8 +191,8 @@ impl Client {
         // false answer.
         let must_be_trusted = self.token.is_some() || method != Method::GET;
         let (address, stream) = self.connect(must_be_trusted).await?;
-        let silent = |error: hyper::Error| match address.is_in_clear() && (error.is_parse() || error.is_incomplete_message()) {
-            true => speaks_tls(&address, &error),
+        let silent = |error: hyper::Error| match address.is_plaintext() && (error.is_parse() || error.is_incomplete_message()) {
+            true => tls_expected(&address, &error),
             false => no_peer(&address, &error.to_string()),
         };
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(silent)?;
@@ -238,7 +238,7 @@ impl Client {
     }
 
     fn refusal(&self, status: StatusCode, text: &str) -> CommandError {
-        let kind = CommandErrorKind::of_refusal(status.as_u16());
+        let kind = CommandErrorKind::from_status(status.as_u16());
         match serde_json::from_str::<CommandError>(text) {
             Ok(error) => CommandError { kind, ..error },
             Err(_) => self.not_a_peer(&format!("status {}", status.as_u16())),
@@ -263,8 +263,8 @@ impl Client {
 }
 
 /// Refuses to send a token, a job or a change over a connection that others could intercept.
-fn check_secrecy(address: &PeerAddress) -> Result<(), CommandError> {
-    if !address.is_readable_by_others() {
+fn require_secure(address: &PeerAddress) -> Result<(), CommandError> {
+    if !address.is_insecure() {
         return Ok(());
     }
     let what = format!("request to {address}");
@@ -273,7 +273,7 @@ fn check_secrecy(address: &PeerAddress) -> Result<(), CommandError> {
 }
 
 /// Returns the error for a port that does not answer plain HTTP, and probably expects TLS.
-fn speaks_tls(address: &PeerAddress, error: &hyper::Error) -> CommandError {
+fn tls_expected(address: &PeerAddress, error: &hyper::Error) -> CommandError {
     let fault = Fault::new(
         ErrorCode::NoPeerAnswers,
         format!("peer at {address}"),

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zsh_and_fish_complete_job_names_but_not_in_place_of_files() {
+    fn zsh_and_fish_complete_job_names() {
         let zsh = script(Shell::Zsh);
         let status = zsh.split("\n(status)\n").nth(1).and_then(|rest| rest.split(";;").next());
         assert!(status.expect("zsh completes `status`").contains(ZSH_ACTION), "{status:?}");

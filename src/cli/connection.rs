@@ -40,7 +40,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trust {
     /// Whether any local user may answer. True if the request contains no secrets and changes nothing.
-    pub is_anybody_fine: bool,
+    pub trusts_any_peer: bool,
     /// The value of `--ca`: a certificate file, or `sha256:…`. If `None`, the cluster key is used, provided that this machine has
     /// it.
     pub ca: Option<String>,
@@ -78,9 +78,9 @@ pub(crate) async fn connect(address: &PeerAddress, trust: &Trust) -> Result<Box<
             }
             let (own, other) = (stream.local_addr(), stream.peer_addr());
             let (own, other) = (own.map_err(|error| silent(&error))?, other.map_err(|error| silent(&error))?);
-            let is_here = other.ip().to_canonical().is_loopback() && socket_owner::is_known_here();
-            if is_here && !trust.is_anybody_fine {
-                let socket = OwnSocket::of(&stream, own, other).map_err(|error| silent(&error))?;
+            let is_here = other.ip().to_canonical().is_loopback() && socket_owner::is_supported();
+            if is_here && !trust.trusts_any_peer {
+                let socket = OwnSocket::new(&stream, own, other).map_err(|error| silent(&error))?;
                 let owner = acceptor(&socket).await;
                 let owner = owner.ok_or_else(|| no_peer(address, "the port is open, but no process accepts the connection"))?;
                 check_owner(address, owner, Some(Path::new(PACKAGE_FOLDER)), trust)?;
@@ -94,7 +94,7 @@ pub(crate) async fn connect(address: &PeerAddress, trust: &Trust) -> Result<Box<
 async fn acceptor(socket: &OwnSocket) -> Option<u32> {
     let deadline = Instant::now() + ACCEPT_MAX;
     loop {
-        let owner = socket.other_user();
+        let owner = socket.remote_uid();
         if owner.is_some() || Instant::now() >= deadline {
             return owner;
         }
@@ -109,13 +109,13 @@ async fn encrypt(address: &PeerAddress, host: &str, stream: TcpStream, trust: &T
     let shaken = timeout(CONNECT_MAX, TlsConnector::from(Arc::clone(&config)).connect(name, stream)).await;
     match shaken {
         Ok(Ok(stream)) => Ok(Box::new(stream)),
-        Ok(Err(error)) if error.get_ref().is_some_and(is_unproven) => Err(unproven(address, &error, &proof)),
+        Ok(Err(error)) if error.get_ref().is_some_and(is_unverified) => Err(unverified(address, &error, &proof)),
         Ok(Err(error)) => Err(no_peer(address, &format!("the TLS handshake failed: {error}"))),
         Err(_) => Err(no_peer(address, "the TLS handshake timed out")),
     }
 }
 
-fn is_unproven(error: &(dyn std::error::Error + Send + Sync + 'static)) -> bool {
+fn is_unverified(error: &(dyn std::error::Error + Send + Sync + 'static)) -> bool {
     matches!(
         error.downcast_ref::<rustls::Error>(),
         Some(rustls::Error::InvalidCertificate(_))
@@ -146,7 +146,7 @@ fn proof(trust: &Trust) -> Result<Proof, CommandError> {
 
 /// Refuses to send anything to an untrusted local user. The owner of `folder` is trusted.
 fn check_owner(address: &PeerAddress, owner: u32, folder: Option<&Path>, trust: &Trust) -> Result<(), CommandError> {
-    if trust.is_anybody_fine {
+    if trust.trusts_any_peer {
         return Ok(());
     }
     let of_folder = folder
@@ -178,7 +178,7 @@ fn check_owner(address: &PeerAddress, owner: u32, folder: Option<&Path>, trust: 
     Err(CommandError::failed(fault))
 }
 
-fn unproven(address: &PeerAddress, error: &io::Error, proof: &Proof) -> CommandError {
+fn unverified(address: &PeerAddress, error: &io::Error, proof: &Proof) -> CommandError {
     let believed = match proof {
         Proof::Authorities(_) => "a certificate signed by the CA that you specified, or by the CA found on this machine",
         Proof::Fingerprint(_) => "the pinned certificate",

@@ -22,7 +22,7 @@ use crate::commands::error::CommandError;
 use crate::core::job::spec::REDACTED;
 use crate::core::job::spec::Secret;
 use crate::core::job::spec::StartPoint;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::dtle::{self, ImportedJob};
 use crate::mysql::quote;
@@ -31,7 +31,7 @@ use crate::telemetry::terminal;
 
 /// DTLE's position must stay unchanged for this long before the DTLE job counts as stopped.
 const QUIET: Duration = Duration::from_secs(2);
-const CONSUL_TIME_MAX: Duration = Duration::from_secs(10);
+const CONSUL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consul's own limit for a value.
 const VALUE_BYTES_MAX: usize = 512 << 10;
 
@@ -65,12 +65,12 @@ impl Convert {
         if self.take_over {
             let start = command_runtime()?.block_on(self.position(&job))?;
             job = dtle::import(&file.text, Some(&start)).map_err(CommandError::invalid)?;
-            terminal::talk_line(
+            terminal::eprint_line(
                 "DTLE must not run this job again: it does not honour the fence. Submit this file, and then run `peer verify`.",
             );
         }
         print_job(&job.text, is_json);
-        terminal::talk_line(
+        terminal::eprint_line(
             "A MySQL 8 server must prove its identity before the password is sent to it. `peer check` prints the `certificate` \
              line to add to this file.",
         );
@@ -93,14 +93,14 @@ impl Convert {
             let place = place
                 .filter(|place| !place.file.is_empty())
                 .ok_or_else(|| refuse("Consul has no BinlogFilePos", "check --consul and the job's name"))?;
-            terminal::talk_line(
+            terminal::eprint_line(
                 "The job started from a binary log file, so only Consul has its position. That position is exact only if DTLE \
                  was idle for 20 s before it stopped.",
             );
             return Ok(StartPoint::File(place));
         }
         let saved = self.consul_value(&job.dtle_name, "Gtid").await?;
-        let mut applied = GtidSet::parse(&saved).map_err(|error| refuse(&error.to_string(), "check the key in Consul"))?;
+        let mut applied = TransactionSet::parse(&saved).map_err(|error| refuse(&error.to_string(), "check the key in Consul"))?;
         if applied.is_empty() {
             return Err(refuse(
                 "Consul has no GTID set, so DTLE has not finished its copy",
@@ -108,7 +108,7 @@ impl Convert {
             ));
         }
         let Some(sink) = job.spec.sink.as_mysql() else {
-            terminal::talk_line(
+            terminal::eprint_line(
                 "DTLE stores the position of a Kafka job only in Consul, so up to 15 s of changes will be published twice.",
             );
             return Ok(StartPoint::Gtid(applied));
@@ -123,7 +123,7 @@ impl Convert {
         let url = DatabaseUrl {
             user: Some(sink.endpoint.user.clone()),
             password: password.filter(|text| text != REDACTED),
-            ..DatabaseUrl::of_database(&sink.endpoint)
+            ..DatabaseUrl::from_database(&sink.endpoint)
         };
         let (_, mut target) = login::log_in(&url, "target").await?;
         let committed = committed_on_target(&mut target, &job.dtle_name).await?;
@@ -166,7 +166,7 @@ impl Convert {
                 status => Err::<_, Box<dyn std::error::Error + Send + Sync>>(status.to_string().into()),
             }
         };
-        let value = tokio::time::timeout(CONSUL_TIME_MAX, asked)
+        let value = tokio::time::timeout(CONSUL_TIMEOUT, asked)
             .await
             .unwrap_or_else(|late| Err(late.into()));
         value.map_err(|error| {
@@ -182,7 +182,7 @@ impl Convert {
 
 /// Returns the transactions that DTLE has committed on the target. DTLE's table has a row for each recent transaction and a
 /// summary row (`gtid` = 0) for older ones. Gaps in the GTID set are preserved.
-async fn committed_on_target(target: &mut Session, job: &str) -> Result<GtidSet, CommandError> {
+async fn committed_on_target(target: &mut Session, job: &str) -> Result<TransactionSet, CommandError> {
     let sql = format!(
         "SELECT CONCAT(INSERT(INSERT(INSERT(INSERT(HEX(source_uuid), 21, 0, '-'), 17, 0, '-'), 13, 0, '-'), 9, 0, '-'), ':', IF(gtid = 0, gtid_set, gtid)) \
          FROM dtle.gtid_executed_v4 WHERE job_name = {} AND (gtid <> 0 OR gtid_set <> '')",
@@ -200,5 +200,5 @@ async fn committed_on_target(target: &mut Session, job: &str) -> Result<GtidSet,
         .rows::<String>(sql)
         .await
         .map_err(|error| unreadable(error.message().reveal()))?;
-    GtidSet::parse(&sets.join(",")).map_err(|error| unreadable(&error.to_string()))
+    TransactionSet::parse(&sets.join(",")).map_err(|error| unreadable(&error.to_string()))
 }

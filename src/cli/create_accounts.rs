@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::database_url::DatabaseUrl;
 use crate::cli::login;
 use crate::cli::runtime::command_runtime;
-use crate::cli::secret::{self, SecretPlace};
+use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
 use crate::config::secrets::NewPassword;
 use crate::config::secrets::SecretError;
@@ -27,7 +27,7 @@ use crate::core::job::spec::Task;
 use crate::core::job::spec::TlsMode;
 use crate::core::job::spec::address;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::mysql::login::shown_certificate;
+use crate::mysql::login::server_certificate;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
@@ -50,17 +50,17 @@ pub(super) fn run(
     spec: &JobSpec,
     sides: &str,
     admin_user: Option<&str>,
-    place: &SecretPlace,
+    place: &SecretLocation,
     is_json: bool,
 ) -> Result<(), CommandError> {
     let store = secret::store(place)?;
-    let JobGrants { source, target } = JobGrants::of(spec);
+    let JobGrants { source, target } = JobGrants::new(spec);
     command_runtime()?.block_on(async {
         let mut accounts = Vec::new();
         for (task, side, grants) in [(Task::Source, "source", source), (Task::Sink, "target", target)] {
             match ["both", side].contains(&sides) {
                 true if task == Task::Sink && spec.sink.as_mysql().is_none() => {
-                    terminal::talk_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.")
+                    terminal::eprint_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.")
                 }
                 true => accounts.push(NewAccount::check(spec, (task, side), grants, admin_user, &store).await?),
                 false => {}
@@ -70,15 +70,15 @@ pub(super) fn run(
         for account in accounts {
             let (name, address) = (account.grants.account.clone(), account.grants.address.clone());
             let file = account.create(&store).await?;
-            terminal::talk_line(&format!(
+            terminal::eprint_line(&format!(
                 "Account {name} on {address} is ready. Its password is in {}.",
                 file.display()
             ));
             created.push(json!({ "account": name, "address": address, "file": file }));
         }
-        terminal::talk_line("Copy each of these files to the other peers that will use the corresponding database.");
+        terminal::eprint_line("Copy each of these files to the other peers that will use the corresponding database.");
         if is_json {
-            terminal::line(&json!({ "accounts": created }).to_string());
+            terminal::print_line(&json!({ "accounts": created }).to_string());
         }
         Ok(())
     })
@@ -120,7 +120,7 @@ impl<'a> NewAccount<'a> {
         };
         let mut url = DatabaseUrl {
             user: admin_user.map(str::to_owned),
-            ..DatabaseUrl::of_database(database)
+            ..DatabaseUrl::from_database(database)
         };
         url.user = url
             .user
@@ -147,7 +147,7 @@ impl<'a> NewAccount<'a> {
             ));
         }
         let certificate = match login.tls_certificate.clone() {
-            None if login.tls != TlsMode::Disabled => shown_certificate(&login.host, login.port).await.map_err(failed)?,
+            None if login.tls != TlsMode::Disabled => server_certificate(&login.host, login.port).await.map_err(failed)?,
             pinned => pinned,
         };
         if let Some(password) = password.clone().filter(|_| exists) {

@@ -82,7 +82,7 @@ impl DatabaseUrl {
         secrets::endpoint(&self.host, self.port)
     }
 
-    pub(super) fn of_database(database: &DatabaseSpec) -> Self {
+    pub(super) fn from_database(database: &DatabaseSpec) -> Self {
         Self {
             certificate: database.tls_certificate.clone(),
             tls: Some(database.tls),
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_is_decoded() {
+    fn decodes_every_url_component() {
         let (source, target) =
             DatabaseUrl::pair("mysql://m%40e:p%2Fw@[::1]:3307/sh%20op?tls=disabled", "kafka://broker").expect("valid");
         let parts = [source.user.as_deref(), source.password.as_deref(), source.path.as_deref()];
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_url_is_refused_by_its_part_and_never_repeated() {
+    fn malformed_url_error_does_not_echo_url() {
         for (url, part) in [
             ("me:secret@old/shop", "scheme"),
             ("kafka://old/shop", "scheme"),

@@ -23,7 +23,7 @@ use crate::commands::text::WIDTH_DEFAULT;
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets::fingerprint;
 use crate::core::disposition::Disposition;
-use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, SilenceWatch};
+use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
@@ -59,7 +59,7 @@ pub(crate) fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, C
         elect,
         database,
         began: Instant::now(),
-        silence: SilenceWatch::default(),
+        silence: LeaseTracker::default(),
         expired: Vec::new(),
         is_disconnected: false,
     };
@@ -72,7 +72,7 @@ pub(crate) fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, C
             return election.campaign().await;
         }
         let queue = election.send(CandidateStep::Observe).await?;
-        terminal::put(&if is_json {
+        terminal::print(&if is_json {
             format!("{}\n", serde_json::json!(queue))
         } else {
             queue.text(WIDTH_DEFAULT)
@@ -134,7 +134,7 @@ struct Election<'a> {
     /// The database and schema that store the election; `None` if the peers store it.
     database: Option<(DatabaseSpec, String)>,
     began: Instant,
-    silence: SilenceWatch,
+    silence: LeaseTracker,
     /// The candidates whose time to live had expired at the last answer.
     expired: Vec<ElectionCandidate>,
     is_disconnected: bool,
@@ -148,7 +148,7 @@ impl Election<'_> {
                 let leader = queue.candidates().first().filter(|leader| !self.expired.contains(leader));
                 let token = leader.map(|leader| leader.token);
                 if shown.replace(token) != Some(token) {
-                    terminal::line(&match leader {
+                    terminal::print_line(&match leader {
                         _ if is_json => {
                             serde_json::json!({"token": token, "leader": leader.map(|leader| &leader.value)}).to_string()
                         }
@@ -203,7 +203,7 @@ impl Election<'_> {
                     return Ok((leader.token, sent_at));
                 }
                 Some(leader) if shown.replace(leader.token) != Some(leader.token) => {
-                    terminal::talk_line(&format!("waiting: {} leads", one_line(&leader.value)))
+                    terminal::eprint_line(&format!("waiting: {} leads", one_line(&leader.value)))
                 }
                 _ => {}
             }
@@ -219,7 +219,7 @@ impl Election<'_> {
         renewed_at: Instant,
         signalled: impl Future<Output = ()>,
     ) -> Result<u8, CommandError> {
-        terminal::talk_line(&format!("leading {} with token {token}", self.elect.name));
+        terminal::eprint_line(&format!("leading {} with token {token}", self.elect.name));
         let mut program = Program::start(self.elect, &me.id, token).map_err(not_started)?;
         let running = async {
             tokio::select! { code = program.exit_code() => return code, () = signalled => {} }
@@ -279,9 +279,9 @@ impl Election<'_> {
                 (self.expired, self.is_disconnected) = (self.silence.expired(&queue, self.began.elapsed()), false);
                 Ok(Some(queue))
             }
-            Err(error) if error.kind.may_pass() => {
+            Err(error) if error.kind.is_transient() => {
                 if !std::mem::replace(&mut self.is_disconnected, true) {
-                    terminal::talk_line(&format!("trying again: {error}"));
+                    terminal::eprint_line(&format!("trying again: {error}"));
                 }
                 Ok(None)
             }

@@ -42,7 +42,7 @@ pub struct Init {
 impl Init {
     pub(super) fn run(&self, is_json: bool) -> Result<(), CommandError> {
         let (source, target) = DatabaseUrl::pair(&self.source, &self.target)?;
-        let mut job = NewJob::of(&source, &target);
+        let mut job = NewJob::new(&source, &target);
         job.name = self.name.clone().unwrap_or(job.name);
         let text = job.text_for_cluster()?;
         let path = self.out.clone().unwrap_or_else(|| format!("{}.toml", job.name).into());
@@ -60,14 +60,14 @@ impl Init {
             )
         })?;
         if is_json {
-            terminal::line(&json!({ "file": path, "name": job.name }).to_string());
+            terminal::print_line(&json!({ "file": path, "name": job.name }).to_string());
         }
         let file = path.display();
-        terminal::talk_line(&format!(
+        terminal::eprint_line(&format!(
             "Wrote {file}. If you have several sites, uncomment its two constraints to keep each task near its database.\nNext:\n  peer grants {file} --apply    creates the accounts, and stores their passwords for the peer on this machine\n  peer submit {file} --wait     checks and starts the job"
         ));
         if source.password.is_some() || target.password.is_some() {
-            terminal::talk_line(
+            terminal::eprint_line(
                 "The password in the URL was not written. For an existing account, store it with `peer secret set`.",
             );
         }
@@ -77,8 +77,8 @@ impl Init {
 
 pub(super) fn print_job(text: &str, is_json: bool) {
     match is_json {
-        true => terminal::line(&json!({ "text": text }).to_string()),
-        false => terminal::put(text),
+        true => terminal::print_line(&json!({ "text": text }).to_string()),
+        false => terminal::print(text),
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) struct NewJob<'a> {
 }
 
 impl<'a> NewJob<'a> {
-    pub(super) fn of(source: &'a DatabaseUrl, target: &'a DatabaseUrl) -> Self {
+    pub(super) fn new(source: &'a DatabaseUrl, target: &'a DatabaseUrl) -> Self {
         let name = source
             .path
             .as_deref()

@@ -43,7 +43,7 @@ impl Keygen {
         let path = self.out.as_ref().unwrap_or(&usual);
         let fault = |error: KeyError| CommandError::failed(error.fault());
         if self.certificates {
-            terminal::put(&ClusterKey::load(path).map_err(fault)?.certificates());
+            terminal::print(&ClusterKey::load(path).map_err(fault)?.certificates());
             return Ok(());
         }
         let key = if self.rotate {
@@ -58,22 +58,22 @@ impl Keygen {
         let fingerprint = key.fingerprint();
         if is_json {
             let answer = serde_json::json!({ "key_file": path, "cluster_id": key.cluster_id(), "fingerprint": fingerprint });
-            terminal::line(&answer.to_string());
+            terminal::print_line(&answer.to_string());
             return Ok(());
         }
-        terminal::line(&path.display().to_string());
+        terminal::print_line(&path.display().to_string());
         if self.rotate {
-            terminal::talk_line(&format!(
+            terminal::eprint_line(&format!(
                 "copy this file, or a new peer key created from it, to every peer, in any order. Each peer loads it within \
                  seconds, without a restart, and then shows cluster_key {fingerprint} in `peer members --json`. Do not rotate \
                  again until all peers show it: each key remains valid for only one further rotation"
             ));
         } else if let Some(name) = &self.peer {
-            terminal::talk_line(&format!(
+            terminal::eprint_line(&format!(
                 "copy this file to {name} as its key file; a running peer loads it within seconds"
             ));
         } else {
-            terminal::talk_line(
+            terminal::eprint_line(
                 "copy this file to every peer, or create a key for each peer with `peer keygen --peer NAME`; anyone who has \
                  the file can join the cluster and read everything",
             );

@@ -14,7 +14,7 @@ use crate::core::fault::Fault;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::Secret;
 use crate::core::job::spec::TlsMode;
-use crate::mysql::login::shown_certificate;
+use crate::mysql::login::server_certificate;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
 
@@ -23,12 +23,12 @@ use crate::telemetry::terminal;
 /// # Errors
 /// The server is unreachable, presents a different certificate than last time, or refuses the account.
 pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
-    let known = KnownServers::of_user();
+    let known = KnownServers::for_user();
     let (certificate, is_new) = match (&url.certificate, url.tls) {
         (Some(given), _) => (Some(given.clone()), false),
         (None, Some(TlsMode::Disabled | TlsMode::VerifyCa | TlsMode::VerifyIdentity)) => (None, false),
         (None, _) => {
-            let shown = shown_certificate(&url.host, url.port)
+            let shown = server_certificate(&url.host, url.port)
                 .await
                 .map_err(|error| CommandError::failed(error.fault()))?;
             let is_new = known.check(&url.address(), shown.as_deref())?;
@@ -36,7 +36,7 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
         }
     };
     if let Some(digits) = certificate.as_ref().filter(|_| is_new) {
-        terminal::talk_line(&format!(
+        terminal::eprint_line(&format!(
             "First connection to {}. Its certificate is\n  sha256:{digits}",
             url.address()
         ));
@@ -69,7 +69,7 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
         CommandError::failed(fault)
     })?;
     if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_new) {
-        terminal::talk_line(&match known.add(&url.address(), digits) {
+        terminal::eprint_line(&match known.add(&url.address(), digits) {
             Ok(()) => format!("  It is now remembered in {}.", known.file.display()),
             Err(error) => format!("  It cannot be remembered in {}: {error}", known.file.display()),
         });
@@ -163,7 +163,7 @@ struct KnownServers {
 }
 
 impl KnownServers {
-    fn of_user() -> Self {
+    fn for_user() -> Self {
         let folder = std::env::var_os("XDG_CONFIG_HOME")
             .filter(|path| !path.is_empty())
             .map_or_else(|| home().join(".config"), PathBuf::from);
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_file_is_read_as_the_mysql_client_reads_it() {
+    fn parses_option_file_like_mysql_client() {
         let text = "[mysqld]\nuser = mysql\n[client]\n#host=a\nuser = me # comment\npassword = \"a#b\\\\c\\sd\" # comment\n[mysqldump]\npassword=x\n";
         let expected = [("password", "a#b\\c d"), ("user", "me")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         assert_eq!(client_options(text), BTreeMap::from(expected));

@@ -74,10 +74,10 @@ impl Mirror {
             ca: self.from_ca.clone(),
             ..flags.clone()
         };
-        let origin = Client::of_other_cluster(&origin)?;
+        let origin = Client::for_other_cluster(&origin)?;
         let (mut printed, mut last_error) = (BTreeSet::new(), String::new());
         if self.once {
-            return self.pass(&origin, &standby, &mut printed, is_json);
+            return self.sync_once(&origin, &standby, &mut printed, is_json);
         }
         let mut mirrored: Option<(JobList, Instant)> = None;
         loop {
@@ -87,23 +87,23 @@ impl Mirror {
                     .is_none_or(|(known, at)| *known != list || at.elapsed() >= REFRESH)
                 {
                     let list = if mirrored.is_some() {
-                        self.settled(&origin, list)?
+                        self.await_stable(&origin, list)?
                     } else {
                         list
                     };
-                    self.pass(&origin, &standby, &mut printed, is_json)?;
+                    self.sync_once(&origin, &standby, &mut printed, is_json)?;
                     mirrored = Some((list, Instant::now()));
                 }
                 Ok(())
             });
             match step {
                 Ok(()) if !std::mem::take(&mut last_error).is_empty() => {
-                    terminal::talk_line("Both clusters are reachable again.")
+                    terminal::eprint_line("Both clusters are reachable again.")
                 }
-                Err(error) if !error.kind.may_pass() => return Err(error),
+                Err(error) if !error.kind.is_transient() => return Err(error),
                 Err(error) if last_error != error.to_string() => {
                     last_error = error.to_string();
-                    terminal::talk_line(&format!("{last_error}\nThe standby cluster keeps its jobs. Retrying."));
+                    terminal::eprint_line(&format!("{last_error}\nThe standby cluster keeps its jobs. Retrying."));
                 }
                 _ => {}
             }
@@ -124,7 +124,7 @@ impl Mirror {
     }
 
     /// Waits until the job list has been stable for the time given by `--wait`, and returns that list.
-    fn settled(&self, origin: &Client, mut list: JobList) -> Result<JobList, CommandError> {
+    fn await_stable(&self, origin: &Client, mut list: JobList) -> Result<JobList, CommandError> {
         let ((quiet, longest), began) = (self.wait, Instant::now());
         let mut changed_at = began;
         while changed_at.elapsed() < quiet && began.elapsed() < longest {
@@ -139,7 +139,13 @@ impl Mirror {
 
     /// Mirrors one snapshot.
     /// `printed` has the lines of the previous pass, so that a job that cannot be mirrored is reported only once.
-    fn pass(&self, origin: &Client, standby: &Client, printed: &mut BTreeSet<String>, is_json: bool) -> Result<(), CommandError> {
+    fn sync_once(
+        &self,
+        origin: &Client,
+        standby: &Client,
+        printed: &mut BTreeSet<String>,
+        is_json: bool,
+    ) -> Result<(), CommandError> {
         let (_, mut snapshot) = snapshot::fetch(
             origin,
             &SaveSnapshot {
@@ -154,13 +160,13 @@ impl Mirror {
         };
         let (changes, remarks) = view.mirror_lines();
         if is_json {
-            terminal::line(&serde_json::json!(view).to_string());
+            terminal::print_line(&serde_json::json!(view).to_string());
         } else if self.once && changes.is_empty() {
-            terminal::line("No job has changed.");
+            terminal::print_line("No job has changed.");
         } else {
-            changes.iter().for_each(|line| terminal::line(line));
+            changes.iter().for_each(|line| terminal::print_line(line));
         }
-        remarks.difference(printed).for_each(|line| terminal::talk_line(line));
+        remarks.difference(printed).for_each(|line| terminal::eprint_line(line));
         *printed = remarks;
         Ok(())
     }

@@ -9,8 +9,8 @@ use crate::telemetry::terminal;
 /// Prints a view with the fields that this version knows.
 pub(crate) fn print_view(view: &(impl AnswerText + Serialize), is_json: bool) {
     if is_json {
-        terminal::line(&serde_json::to_string(view).expect("strings always serialize"));
+        terminal::print_line(&serde_json::to_string(view).expect("strings always serialize"));
     } else {
-        terminal::put(&view.text(WIDTH_DEFAULT));
+        terminal::print(&view.text(WIDTH_DEFAULT));
     }
 }

@@ -23,7 +23,7 @@ pub(crate) async fn poll<T>(
         match step().await {
             Ok(ControlFlow::Break(outcome)) => return Ok(outcome),
             Ok(ControlFlow::Continue(())) => succeeded_at = Instant::now(),
-            Err(error) if error.kind.may_pass() && succeeded_at.elapsed() < outage_max => {}
+            Err(error) if error.kind.is_transient() && succeeded_at.elapsed() < outage_max => {}
             Err(error) => return Err(error),
         }
         sleep_until(next_at).await;

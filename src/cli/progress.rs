@@ -20,7 +20,7 @@ const TABLE_BARS_MAX: usize = 10;
 /// Maximum characters of a table name, so that the name, bar and row count fit in 80 columns.
 const NAME_CHARS_MAX: usize = 32;
 /// Interval between lines when the output is not a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(5);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) enum ProgressDisplay {
     Bars(Box<Bars>),
@@ -55,9 +55,9 @@ impl ProgressDisplay {
             }
             Self::Lines(Lines {
                 last_printed: Some((_, at)),
-            }) if at.elapsed() >= LINE_EVERY => {
+            }) if at.elapsed() >= LINE_INTERVAL => {
                 *at = Instant::now();
-                terminal::talk_line(text);
+                terminal::eprint_line(text);
             }
             Self::Lines(_) => {}
         }
@@ -72,8 +72,8 @@ impl ProgressDisplay {
     }
 
     /// Prints a permanent message, which the bars do not overwrite.
-    pub(crate) fn say(&self, text: &str) {
-        self.suspend(|| terminal::talk_line(text));
+    pub(crate) fn println(&self, text: &str) {
+        self.suspend(|| terminal::eprint_line(text));
     }
 
     pub(crate) fn finish(&self) {
@@ -170,10 +170,10 @@ impl Lines {
     fn show(&mut self, view: &StatusView) {
         let is_due = self
             .last_printed
-            .is_none_or(|(state, at)| state != view.state || state != JobPhase::Streaming && at.elapsed() >= LINE_EVERY);
+            .is_none_or(|(state, at)| state != view.state || state != JobPhase::Streaming && at.elapsed() >= LINE_INTERVAL);
         if is_due {
             self.last_printed = Some((view.state, Instant::now()));
-            terminal::talk_line(&summary(view));
+            terminal::eprint_line(&summary(view));
         }
     }
 }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_tells_tables_rows_and_time_left() {
+    fn line_shows_tables_rows_and_eta() {
         assert_eq!(
             summary(&copying()),
             "orders: copying, 0 of 2 tables, 100 of about 400 rows, about 1.5 s left"
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bar_tells_rows_of_the_estimate_as_long_as_that_can_be_right() {
+    fn bar_shows_estimate_only_while_plausible() {
         let mut table = copying().copy.tables_detail[0].clone();
         assert_eq!(rows_of(&table), "60 of about 200 rows");
         table.rows = 201;
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bar_stays_as_long_as_its_table_is_copied() {
+    fn bar_is_shown_while_table_is_copying() {
         let mut bars = Bars::new();
         bars.show(&copying());
         assert_eq!(bars.tables.keys().collect::<Vec<_>>(), ["shop.a", "shop.b"]);

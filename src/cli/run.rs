@@ -12,7 +12,7 @@ use clap::FromArgMatches;
 use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
-use crate::cli::secret::SecretPlace;
+use crate::cli::secret::SecretLocation;
 use crate::cli::{completions, create_accounts, elect, secret, snapshot, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::access::token::TokensView;
 use crate::commands::arguments::read_job;
@@ -34,7 +34,7 @@ pub fn main() -> ExitCode {
     let arguments = definition().try_get_matches();
     let cli = match arguments.and_then(|arguments| Cli::from_arg_matches(&arguments)) {
         Ok(cli) => cli,
-        Err(error) => match help::own_error(&error) {
+        Err(error) => match help::parser_error(&error) {
             // Search the raw arguments for `--json`, because it may come after the argument that clap rejected.
             Some(own) => return failed(&own, std::env::args().any(|word| word == "--json")),
             None => error.exit(),
@@ -50,9 +50,9 @@ pub fn main() -> ExitCode {
 
 fn failed(error: &CommandError, is_json: bool) -> ExitCode {
     if is_json {
-        terminal::line(&serde_json::to_string(error).expect("strings always serialize"));
+        terminal::print_line(&serde_json::to_string(error).expect("strings always serialize"));
     } else {
-        terminal::talk_line(&error.to_string());
+        terminal::eprint_line(&error.to_string());
     }
     ExitCode::from(error.kind.exit_code())
 }
@@ -75,10 +75,10 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
         CliCommand::Keygen(keygen) => keygen.run(cli.json)?,
         CliCommand::Start(flags) => node::run(&Mode::Start, flags)?,
         CliCommand::Join { seeds, flags } => node::run(&Mode::Join { seeds: seeds.clone() }, flags)?,
-        CliCommand::Completions { jobs: true, .. } => terminal::put(&completions::job_names(&Client::new(&cli.peer)?)?),
-        CliCommand::Completions { shell, .. } => terminal::put(&completions::script(*shell)),
-        CliCommand::Help { command } if command.is_empty() => terminal::put(&definition().render_help().to_string()),
-        CliCommand::Help { command } => terminal::put(&help::details(definition(), command)?),
+        CliCommand::Completions { jobs: true, .. } => terminal::print(&completions::job_names(&Client::new(&cli.peer)?)?),
+        CliCommand::Completions { shell, .. } => terminal::print(&completions::script(*shell)),
+        CliCommand::Help { command } if command.is_empty() => terminal::print(&definition().render_help().to_string()),
+        CliCommand::Help { command } => terminal::print(&help::details(definition(), command)?),
         CliCommand::Other(words) => {
             let word = words.first().map(String::as_str).unwrap_or_default();
             return Err(help::no_such_command(word, &definition()));
@@ -90,8 +90,8 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
 /// Sends a command to the peer, unless some or all of its work is done in this process.
 fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
     match &command {
-        Command::Version(_) => print_view(&VersionView::of_this_program(), cli.json),
-        Command::Explain(explain) => print_view(&ExplainView::of(&explain.code)?, cli.json),
+        Command::Version(_) => print_view(&VersionView::local(), cli.json),
+        Command::Explain(explain) => print_view(&ExplainView::new(&explain.code)?, cli.json),
         Command::Elect(election) => return elect::run(&Client::new(&cli.peer)?, election, cli.json),
         Command::Snapshot(command) => snapshot::run(&Client::new(&cli.peer)?, command, cli.json)?,
         Command::Grants(grants @ PrintGrants { apply: Some(sides), .. }) => {
@@ -99,7 +99,7 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
                 JobOrText::Name(job) => Client::new(&cli.peer)?.run(&Show { job })?.text,
                 JobOrText::Text(mut file) => read_file(&mut file).map(|()| file.text)?,
             };
-            let place = SecretPlace {
+            let place = SecretLocation {
                 config: None,
                 data_dir: cli
                     .peer
@@ -128,7 +128,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     if let (Command::Submit(submit), CommandAnswer::Submit(submitted)) = (&command, &answer)
         && submit.wait
     {
-        terminal::talk(&answer.text(WIDTH_DEFAULT));
+        terminal::eprint(&answer.text(WIDTH_DEFAULT));
         return watch::follow(client, submitted, submit.timeout, is_json);
     }
     if let (Command::Verify(verify), CommandAnswer::Verify(view)) = (&command, &answer)
@@ -137,10 +137,10 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         && !verify.stop
     {
         watch_verification::follow(client, verify)?;
-        return ask(client, Command::Verify(verify.shown()), is_json);
+        return ask(client, Command::Verify(verify.poll_command()), is_json);
     }
     if let (Command::Switch(switch), CommandAnswer::Switch(begun)) = (&command, &answer)
-        && switch.is_followed()
+        && switch.should_wait()
     {
         let ended = watch_switch::follow(client, switch, begun.clone(), is_json)?;
         if is_json {
@@ -149,11 +149,11 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         return Ok(exit_code(&ended));
     }
     if is_json {
-        terminal::line(json.trim_end());
+        terminal::print_line(json.trim_end());
     } else if let CommandAnswer::Token(TokensView { token: Some(token), .. }) = &answer {
         // Print only the token on stdout, so that `TOKEN=$(peer token add …)` works.
-        terminal::line(token);
-        terminal::talk(
+        terminal::print_line(token);
+        terminal::eprint(
             &answer
                 .text(WIDTH_DEFAULT)
                 .lines()
@@ -162,7 +162,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
                 .collect::<String>(),
         );
     } else {
-        terminal::put(&answer.text(WIDTH_DEFAULT));
+        terminal::print(&answer.text(WIDTH_DEFAULT));
     }
     Ok(exit_code(&answer))
 }
@@ -171,7 +171,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
 fn exit_code(answer: &impl AnswerText) -> u8 {
     let Some(refusal) = answer.refusal() else { return 0 };
     if !refusal.is_empty() {
-        terminal::talk_line(&refusal.to_string());
+        terminal::eprint_line(&refusal.to_string());
     }
     CommandErrorKind::Failed.exit_code()
 }
@@ -180,7 +180,7 @@ fn exit_code(answer: &impl AnswerText) -> u8 {
 fn final_answer(client: &Client, command: &mut Command) -> Result<(String, CommandAnswer), CommandError> {
     loop {
         let asked_at = Instant::now();
-        let json = client.ask(&command.to_request(), command.time_max())?;
+        let json = client.request(&command.to_request(), command.time_max())?;
         let answer = command
             .read_answer(&json)
             .map_err(|error| client.not_a_peer(&error.to_string()))?;
@@ -248,7 +248,7 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
             "add --yes",
         ));
     }
-    terminal::talk(&format!("{question} [y/N] "));
+    terminal::eprint(&format!("{question} [y/N] "));
     let mut line = String::new();
     let read = std::io::stdin().lock().read_line(&mut line);
     read.map_err(|error| CommandError::local("answer", &error.to_string(), "y or n", "add --yes"))?;

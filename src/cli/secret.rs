@@ -14,7 +14,7 @@ use crate::config::secrets;
 use crate::config::secrets::{ListedSecret, NewPassword, SecretError, SecretStore, fingerprint, parse_endpoint};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::mysql::login::shown_certificate;
+use crate::mysql::login::server_certificate;
 use crate::node;
 use crate::node::flags::NodeFlags;
 use crate::telemetry::terminal;
@@ -53,7 +53,7 @@ pub enum SecretCommand {
         client_key: Option<PathBuf>,
         /// Where the peer is.
         #[command(flatten)]
-        place: SecretPlace,
+        place: SecretLocation,
     },
     /// Allow more uses or schemas for a secret; to replace the lists, use `set`
     #[command(after_help = "Example: peer secret allow orders-src --use write,switch")]
@@ -73,7 +73,7 @@ pub enum SecretCommand {
         schemas: Vec<String>,
         /// Where the peer is.
         #[command(flatten)]
-        place: SecretPlace,
+        place: SecretLocation,
     },
     /// Trust the certificates that a secret's databases present now
     #[command(after_help = "Example: peer secret trust orders-src")]
@@ -82,19 +82,19 @@ pub enum SecretCommand {
         name: String,
         /// Where the peer is.
         #[command(flatten)]
-        place: SecretPlace,
+        place: SecretLocation,
     },
     /// List the secrets on this machine and their databases, without the passwords
     List {
         /// Where the peer is.
         #[command(flatten)]
-        place: SecretPlace,
+        place: SecretLocation,
     },
 }
 
 /// Which peer of this machine is meant, as for `start`.
 #[derive(Clone, Debug, Default, Args)]
-pub struct SecretPlace {
+pub struct SecretLocation {
     /// The peer's cluster.toml
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -134,9 +134,9 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 None => NewPassword::Text(read_password(name)?),
             };
             let certificates = match certificates.as_slice() {
-                [] => Some(shown_by(&endpoints, name)?)
+                [] => Some(fetch_certificates(&endpoints, name)?)
                     .filter(|shown| !shown.is_empty())
-                    .unwrap_or_else(|| trusted_before(&store, name, &endpoints)),
+                    .unwrap_or_else(|| trusted_certificates(&store, name, &endpoints)),
                 given => given.iter().map(|text| certificate(text)).collect::<Result<_, _>>()?,
             };
             // Keep the existing uses and schemas unless new ones are given, so that changing the password does not widen what the
@@ -159,14 +159,14 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 AllowedSchemas::new(schemas.clone())
             };
             let policy = SecretPolicy::new(uses, schemas);
-            terminal::talk_line(&format!("The secret allows {policy}."));
+            terminal::eprint_line(&format!("The secret allows {policy}."));
             let written = store.set(name, &endpoints, &certificates, &policy, password);
             let written = written.and_then(|file| match client_files.is_empty() {
                 true => Ok(file),
                 false => store.set_client_certificate(name, &client_files),
             });
             let file = written.map_err(|error| refuse(name, &error))?;
-            tell(name, &endpoints, &certificates, &file, is_json);
+            print_result(name, &endpoints, &certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::Allow {
@@ -178,7 +178,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             let policy = store(place)?
                 .allow(name, uses, schemas)
                 .map_err(|error| refuse(name, &error))?;
-            terminal::line(&if is_json {
+            terminal::print_line(&if is_json {
                 serde_json::json!(policy).to_string()
             } else {
                 format!("The secret allows {policy}.")
@@ -188,7 +188,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
         SecretCommand::Trust { name, place } => {
             let store = store(place)?;
             let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
-            let certificates = shown_by(&endpoints, name)?;
+            let certificates = fetch_certificates(&endpoints, name)?;
             if certificates.is_empty() {
                 return Err(CommandError::local(
                     &format!("secret `{name}`"),
@@ -198,30 +198,30 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 ));
             }
             let file = store.trust(name, &certificates).map_err(|error| refuse(name, &error))?;
-            tell(name, &endpoints, &certificates, &file, is_json);
+            print_result(name, &endpoints, &certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::List { place } => {
             let store = store(place)?;
             let secrets = store.list().map_err(|error| refuse("all", &error))?;
             if is_json {
-                terminal::line(&serde_json::json!({ "folder": store.folder(), "secrets": secrets }).to_string());
+                terminal::print_line(&serde_json::json!({ "folder": store.folder(), "secrets": secrets }).to_string());
             } else {
-                terminal::talk_line(&format!("{} in {}", secrets.len(), store.folder().display()));
-                secrets.iter().for_each(|secret| terminal::line(&line(secret)));
+                terminal::eprint_line(&format!("{} in {}", secrets.len(), store.folder().display()));
+                secrets.iter().for_each(|secret| terminal::print_line(&line(secret)));
             }
             Ok(())
         }
     }
 }
 
-fn tell(name: &str, endpoints: &[String], certificates: &[String], file: &Path, is_json: bool) {
+fn print_result(name: &str, endpoints: &[String], certificates: &[String], file: &Path, is_json: bool) {
     if is_json {
         let summary = serde_json::json!({ "name": name, "endpoints": endpoints, "certificates": certificates, "file": file });
-        return terminal::line(&summary.to_string());
+        return terminal::print_line(&summary.to_string());
     }
-    terminal::line(&file.display().to_string());
-    terminal::talk_line(&format!(
+    terminal::print_line(&file.display().to_string());
+    terminal::eprint_line(&format!(
         "for {}; in the job: password = {{ secret = \"{name}\" }}",
         endpoints.join(", ")
     ));
@@ -229,21 +229,21 @@ fn tell(name: &str, endpoints: &[String], certificates: &[String], file: &Path, 
 
 /// Returns the certificates that the existing secret trusts, if its endpoints are unchanged. `peer secret set` keeps these if it
 /// cannot fetch a certificate from any server, which is always the case for Kafka brokers.
-fn trusted_before(store: &SecretStore, name: &str, endpoints: &[String]) -> Vec<String> {
+fn trusted_certificates(store: &SecretStore, name: &str, endpoints: &[String]) -> Vec<String> {
     let mut secrets = store.list().into_iter().flatten();
     let known = secrets.find(|secret| secret.name == name && secret.endpoints == endpoints);
     known.map(|secret| secret.certificates).unwrap_or_default()
 }
 
 /// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.
-fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
+fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
     let runtime = command_runtime()?;
     let mut certificates = Vec::new();
     for endpoint in endpoints {
         let (host, port) = endpoint.rsplit_once(':').unwrap_or((endpoint, ""));
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let shown = runtime.block_on(shown_certificate(host, port.parse().unwrap_or_default()));
-        terminal::talk_line(&match &shown {
+        let shown = runtime.block_on(server_certificate(host, port.parse().unwrap_or_default()));
+        terminal::eprint_line(&match &shown {
             Ok(Some(digits)) => format!(
                 "{endpoint} presents the certificate sha256:{digits}; the secret is used with no other server\n  to verify \
                  it, run `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` on the database's machine"
@@ -303,7 +303,7 @@ fn refuse(name: &str, error: &SecretError) -> CommandError {
 }
 
 /// Returns the secret store of the local peer, which is located through the flags, the `PEER_*` variables and cluster.toml.
-pub(super) fn store(place: &SecretPlace) -> Result<SecretStore, CommandError> {
+pub(super) fn store(place: &SecretLocation) -> Result<SecretStore, CommandError> {
     let is_named = place.config.is_some()
         || place.data_dir.is_some()
         || ["PEER_CONFIG", "PEER_DATA_DIR"]

@@ -25,19 +25,19 @@ use crate::core::fault::Fault;
 use crate::telemetry::terminal;
 
 /// Timeout for an answer. It exceeds the shell's own limits: 10 s, or 35 s for commands that check databases.
-const ANSWER_MAX: Duration = Duration::from_secs(40);
+const RESPONSE_MAX: Duration = Duration::from_secs(40);
 /// The prompt while a job's text is typed.
 const PROMPT_TEXT: &str = "... ";
 
 /// Type commands to a peer
 #[derive(Clone, Debug, Args)]
-pub struct ShellOfPeer {
+pub struct ShellArgs {
     /// Connect to the TCP port of the peer's shell, instead of connecting as other commands do
     #[arg(long, env = "PEER_ADMIN", value_name = "HOST:PORT")]
     admin: Option<String>,
 }
 
-impl ShellOfPeer {
+impl ShellArgs {
     /// Runs a session.
     ///
     /// # Errors
@@ -45,7 +45,11 @@ impl ShellOfPeer {
     pub fn run(&self, client: &Client) -> Result<(), CommandError> {
         let mut peer = Peer::connect(self.admin.as_deref(), client)?;
         let is_typed = io::stdin().is_terminal() && io::stdout().is_terminal();
-        let done = if is_typed { by_hand(&mut peer) } else { by_pipe(&mut peer) };
+        let done = if is_typed {
+            run_interactive(&mut peer)
+        } else {
+            run_piped(&mut peer)
+        };
         done.map_err(|error| {
             let fix = "check the peer's log, then connect again";
             let what = self
@@ -63,9 +67,9 @@ impl ShellOfPeer {
     }
 }
 
-fn by_hand(peer: &mut Peer) -> io::Result<()> {
+fn run_interactive(peer: &mut Peer) -> io::Result<()> {
     let mut editor = DefaultEditor::new().map_err(io::Error::other)?;
-    terminal::put(&peer.greet()?);
+    terminal::print(&peer.greet()?);
     let mut end: Option<String> = None;
     while peer.is_open {
         let line = match editor.readline(if end.is_some() { PROMPT_TEXT } else { PROMPT }) {
@@ -78,24 +82,24 @@ fn by_hand(peer: &mut Peer) -> io::Result<()> {
             editor.add_history_entry(&line).map_err(io::Error::other)?;
         }
         peer.send(&line)?;
-        end = text_end(end, &line);
+        end = heredoc_terminator(end, &line);
         if end.is_none() {
-            terminal::put(&peer.answer()?);
+            terminal::print(&peer.answer()?);
         }
     }
     Ok(())
 }
 
 /// Runs a non-interactive session. The greeting and the prompts are omitted, so that a script reads only the answers on stdout.
-fn by_pipe(peer: &mut Peer) -> io::Result<()> {
+fn run_piped(peer: &mut Peer) -> io::Result<()> {
     peer.greet()?;
     let mut end: Option<String> = None;
     for line in io::stdin().lock().lines() {
         let line = line?;
         peer.send(&line)?;
-        end = text_end(end, &line);
+        end = heredoc_terminator(end, &line);
         if end.is_none() {
-            terminal::put(&peer.answer()?);
+            terminal::print(&peer.answer()?);
             io::stdout().flush()?;
         }
         if !peer.is_open {
@@ -107,11 +111,11 @@ fn by_pipe(peer: &mut Peer) -> io::Result<()> {
 
 /// Returns the terminator of the here-document that `line` begins or continues; `None` if `line` completes a command, so that the
 /// peer's answer comes next.
-fn text_end(end: Option<String>, line: &str) -> Option<String> {
+fn heredoc_terminator(end: Option<String>, line: &str) -> Option<String> {
     match end {
         Some(end) if line.trim_end() == end => None,
         Some(end) => Some(end),
-        None => shell_line::text_end(line),
+        None => shell_line::heredoc_terminator(line),
     }
 }
 
@@ -159,7 +163,7 @@ impl Peer {
     fn send(&mut self, line: &str) -> io::Result<()> {
         let line = format!("{line}\n");
         let Self { runtime, stream, .. } = self;
-        runtime.block_on(in_time(async {
+        runtime.block_on(with_timeout(async {
             stream.write_all(line.as_bytes()).await?;
             stream.flush().await
         }))
@@ -174,7 +178,7 @@ impl Peer {
                 return Ok(String::from_utf8_lossy(answer).into_owned());
             }
             let Self { runtime, stream, .. } = self;
-            match runtime.block_on(in_time(stream.read(&mut piece)))? {
+            match runtime.block_on(with_timeout(stream.read(&mut piece)))? {
                 0 => {
                     self.is_open = false;
                     return Ok(String::from_utf8_lossy(&bytes).into_owned());
@@ -185,9 +189,9 @@ impl Peer {
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer does not answer");
-    timeout(ANSWER_MAX, work).await.map_err(late)?
+    timeout(RESPONSE_MAX, work).await.map_err(late)?
 }
 
 /// An answer is complete when it ends with the prompt at the start of a line.
@@ -201,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_ends_at_the_prompt_that_begins_a_line() {
+    fn response_ends_at_prompt() {
         assert_eq!(before_prompt(b"a\npeer> "), Some(&b"a\n"[..]));
         assert_eq!(before_prompt(b"peer> "), Some(&b""[..]));
         assert_eq!(before_prompt(b"a peer> "), None);
@@ -209,12 +213,12 @@ mod tests {
     }
 
     #[test]
-    fn no_answer_is_awaited_inside_a_jobs_text() {
-        let end = text_end(None, "submit --update <<EOF");
+    fn heredoc_lines_expect_no_response() {
+        let end = heredoc_terminator(None, "submit --update <<EOF");
         assert_eq!(end.as_deref(), Some("EOF"));
-        let end = text_end(end, "quit");
+        let end = heredoc_terminator(end, "quit");
         assert_eq!(end.as_deref(), Some("EOF"));
-        assert_eq!(text_end(end, "EOF"), None);
-        assert_eq!(text_end(None, "jobs"), None);
+        assert_eq!(heredoc_terminator(end, "EOF"), None);
+        assert_eq!(heredoc_terminator(None, "jobs"), None);
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::output::print_view;
 use crate::commands::AnswerText;
 use crate::commands::cluster::snapshot::{SaveSnapshot, SnapshotAction, SnapshotAnswer, SnapshotCommand};
 use crate::commands::error::CommandError;
-use crate::commands::text::{put, put_names};
+use crate::commands::text::{write_field, write_names};
 use crate::core::job::record::JobRecord;
 use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use crate::telemetry::terminal;
@@ -27,12 +27,12 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Runs a subcommand. The agent returns only on an error that a retry cannot fix.
 pub(crate) fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<(), CommandError> {
     match &command.action {
-        SnapshotAction::Inspect { file } => print_view(&Contents::of(&decode(&read(file)?)?), is_json),
+        SnapshotAction::Inspect { file } => print_view(&Contents::new(&decode(&read(file)?)?), is_json),
         SnapshotAction::Save(save) => {
             require_replaceable(&save.path)?;
             let (text, snapshot) = fetch(client, save)?;
             write(&save.path, &text).map_err(|error| unusable(&save.path, &error))?;
-            print_view(&Contents::of(&snapshot), is_json);
+            print_view(&Contents::new(&snapshot), is_json);
         }
         SnapshotAction::Restore(restore) => {
             let mut restore = restore.clone();
@@ -44,8 +44,8 @@ pub(crate) fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> 
         SnapshotAction::Agent { save, interval, retain } => loop {
             let pause = match save_into(client, save, retain.get()) {
                 Ok(()) => *interval,
-                Err(error) if error.kind.may_pass() => {
-                    terminal::talk_line(&error.to_string());
+                Err(error) if error.kind.is_transient() => {
+                    terminal::eprint_line(&error.to_string());
                     RETRY_MAX.min(*interval)
                 }
                 Err(error) => return Err(error),
@@ -73,7 +73,7 @@ fn save_into(client: &Client, save: &SaveSnapshot, retain: usize) -> Result<(), 
     let folder = &save.path;
     let (text, snapshot) = fetch(client, save)?;
     if snapshot.records().is_empty() {
-        terminal::talk_line("nothing was saved: the cluster has no jobs");
+        terminal::eprint_line("nothing was saved: the cluster has no jobs");
         return Ok(());
     }
     let origin = snapshot.origin();
@@ -91,7 +91,7 @@ fn save_into(client: &Client, save: &SaveSnapshot, retain: usize) -> Result<(), 
         .and_then(|()| write(&path, &text))
         .and_then(|()| prune(folder, &prefix, retain));
     stored.map_err(|error| unusable(folder, &error))?;
-    terminal::talk_line(&format!("saved {}", path.display()));
+    terminal::eprint_line(&format!("saved {}", path.display()));
     Ok(())
 }
 
@@ -165,7 +165,7 @@ struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    fn of(snapshot: &'a ClusterSnapshot) -> Self {
+    fn new(snapshot: &'a ClusterSnapshot) -> Self {
         let names = |is_job: bool| {
             let records = snapshot
                 .records()
@@ -177,7 +177,7 @@ impl<'a> Contents<'a> {
             origin: snapshot.origin(),
             jobs: names(true),
             settings: names(false),
-            tokens: snapshot.tokens().living().map(|(name, _)| name.to_owned()).collect(),
+            tokens: snapshot.tokens().active().map(|(name, _)| name.to_owned()).collect(),
             revoked: snapshot.revocations().names(),
             secrets: snapshot.secrets(),
         }
@@ -187,13 +187,13 @@ impl<'a> Contents<'a> {
 impl AnswerText for Contents<'_> {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
-        put(&mut text, "cluster", &self.origin.cluster_id.0);
-        put(&mut text, "taken", &self.origin.at);
-        put_names(&mut text, "jobs", &self.jobs, width);
-        put_names(&mut text, "settings", &self.settings, width);
-        put_names(&mut text, "tokens", &self.tokens, width);
-        put_names(&mut text, "revoked", &self.revoked, width);
-        put_names(&mut text, "passwords", self.secrets, width);
+        write_field(&mut text, "cluster", &self.origin.cluster_id.0);
+        write_field(&mut text, "taken", &self.origin.at);
+        write_names(&mut text, "jobs", &self.jobs, width);
+        write_names(&mut text, "settings", &self.settings, width);
+        write_names(&mut text, "tokens", &self.tokens, width);
+        write_names(&mut text, "revoked", &self.revoked, width);
+        write_names(&mut text, "passwords", self.secrets, width);
         text
     }
 }

@@ -30,7 +30,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
-    GoesOn,
+    Pending,
     /// The job is streaming, or has finished.
     Arrived,
     /// The job cannot make progress without an operator.
@@ -57,21 +57,21 @@ pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, i
     watch.progress.finish();
     let Some(last) = watch.last else { return outcome.map(|()| 0) };
     if is_json {
-        terminal::line(last.json.trim_end());
+        terminal::print_line(last.json.trim_end());
         return Ok(outcome.map_or_else(
             |error| {
-                terminal::talk_line(&error.to_string());
+                terminal::eprint_line(&error.to_string());
                 error.kind.exit_code()
             },
             |()| 0,
         ));
     }
     outcome?;
-    terminal::line(&arrived(&last.view));
+    terminal::print_line(&success_message(&last.view));
     Ok(0)
 }
 
-struct HeardStatus {
+struct StatusResponse {
     json: String,
     view: StatusView,
 }
@@ -80,7 +80,7 @@ struct Watch<'a> {
     client: &'a Client,
     submitted: &'a SubmitView,
     progress: ProgressDisplay,
-    last: Option<HeardStatus>,
+    last: Option<StatusResponse>,
     has_shown_placement: bool,
 }
 
@@ -92,15 +92,15 @@ impl Watch<'_> {
         };
         poll(POLL, SILENCE_MAX, async || {
             let (json, view) = match self.client.fetch(&status).await {
-                Err(error) if error.kind.may_pass() && Instant::now() >= deadline => return Err(self.too_late(limit)),
+                Err(error) if error.kind.is_transient() && Instant::now() >= deadline => return Err(self.timed_out(limit)),
                 answer => answer?,
             };
             let verdict = verdict(&view, self.submitted);
             self.show(&view);
-            self.last = Some(HeardStatus { json, view });
+            self.last = Some(StatusResponse { json, view });
             match verdict {
-                Verdict::GoesOn if Instant::now() >= deadline => Err(self.too_late(limit)),
-                Verdict::GoesOn => Ok(ControlFlow::Continue(())),
+                Verdict::Pending if Instant::now() >= deadline => Err(self.timed_out(limit)),
+                Verdict::Pending => Ok(ControlFlow::Continue(())),
                 Verdict::Arrived => Ok(ControlFlow::Break(())),
                 Verdict::Stuck(faults) => Err(CommandError::failed(faults)),
             }
@@ -112,9 +112,10 @@ impl Watch<'_> {
         self.progress.show(view);
         if view.state == JobPhase::Unplaced && !view.placement.is_empty() && !self.has_shown_placement {
             self.has_shown_placement = true;
-            self.progress.say(&format!("{} is waiting for an eligible peer:", view.name));
             self.progress
-                .say(placement_text(&view.placement, &view.placement_summary, WIDTH_DEFAULT).trim_end());
+                .println(&format!("{} is waiting for an eligible peer:", view.name));
+            self.progress
+                .println(placement_text(&view.placement, &view.placement_summary, WIDTH_DEFAULT).trim_end());
         }
     }
 
@@ -136,7 +137,7 @@ impl Watch<'_> {
         )
     }
 
-    fn too_late(&self, limit: Duration) -> CommandError {
+    fn timed_out(&self, limit: Duration) -> CommandError {
         let state = self.last.as_ref().map_or("unknown", |last| last.view.state.as_str());
         let newest = self.last.as_ref().and_then(|last| last.view.errors.first());
         let error = newest.map(|error| format!(", last error {} {}", error.code, error.text));
@@ -154,17 +155,17 @@ impl Watch<'_> {
 /// Decides whether the wait is over. A status of an older incarnation or version predates the submit, and is ignored.
 fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
     if (view.incarnation, view.version) < (submitted.incarnation, submitted.version) {
-        return Verdict::GoesOn;
+        return Verdict::Pending;
     }
     match view.state {
-        JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Stalled => Verdict::GoesOn,
+        JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Stalled => Verdict::Pending,
         JobPhase::Streaming | JobPhase::Done => Verdict::Arrived,
-        JobPhase::Paused | JobPhase::Stopped | JobPhase::Held | JobPhase::Failed => Verdict::Stuck(stuck(view)),
+        JobPhase::Paused | JobPhase::Stopped | JobPhase::Held | JobPhase::Failed => Verdict::Stuck(stall_faults(view)),
     }
 }
 
 /// Returns why the job is stuck: its newest error, or else the reason for its state.
-pub(super) fn stuck(view: &StatusView) -> Faults {
+pub(super) fn stall_faults(view: &StatusView) -> Faults {
     let what = format!("job `{}`", view.name);
     let state = view.state.as_str();
     if let Some(error) = view
@@ -200,7 +201,7 @@ pub(super) fn stuck(view: &StatusView) -> Faults {
     Fault::new(ErrorCode::JobNotStreaming, what, format!("{state}{reason}"), "streaming", fix).into()
 }
 
-fn arrived(view: &StatusView) -> String {
+fn success_message(view: &StatusView) -> String {
     let rows = view.copy.rows.filter(|_| view.copy.tables.unwrap_or(0) > 0);
     let copied = rows.map(|rows| format!(", {} rows copied", count(rows))).unwrap_or_default();
     let lag = view.lag_ms.map(|ms| format!(", lag {}", duration_ms(ms))).unwrap_or_default();
@@ -235,9 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_ends_when_the_job_streams_and_not_before() {
+    fn wait_ends_once_job_is_streaming() {
         for state in [JobPhase::Unplaced, JobPhase::Starting, JobPhase::Copying] {
-            assert_eq!(verdict(&status(state), &submitted()), Verdict::GoesOn);
+            assert_eq!(verdict(&status(state), &submitted()), Verdict::Pending);
         }
         for state in [JobPhase::Streaming, JobPhase::Done] {
             assert_eq!(verdict(&status(state), &submitted()), Verdict::Arrived);
@@ -245,18 +246,18 @@ mod tests {
     }
 
     #[test]
-    fn what_the_former_version_does_says_nothing() {
+    fn status_of_previous_version_is_ignored() {
         for state in [JobPhase::Streaming, JobPhase::Failed] {
             let former = StatusView {
                 version: 1,
                 ..status(state)
             };
-            assert_eq!(verdict(&former, &submitted()), Verdict::GoesOn);
+            assert_eq!(verdict(&former, &submitted()), Verdict::Pending);
         }
     }
 
     #[test]
-    fn a_failed_job_is_reported_with_its_newest_error() {
+    fn failed_job_is_reported_with_its_newest_error() {
         let mut view = status(JobPhase::Failed);
         let codes = [ErrorCode::DatabaseConnectionLost, ErrorCode::DatabaseUnreachable];
         view.errors = codes.map(|code| error(code, "no binlog", "turn it on")).to_vec();
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_reported_with_its_reason_not_with_an_old_error() {
+    fn held_job_reports_hold_reason() {
         let mut view = status(JobPhase::Stopped);
         view.reason = Some("stopped by bj-1".into());
         let Verdict::Stuck(faults) = verdict(&view, &submitted()) else {

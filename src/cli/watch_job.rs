@@ -24,7 +24,7 @@ use crate::telemetry::terminal::{self, LiveScreen};
 
 const POLL: Duration = Duration::from_secs(1);
 /// Interval between lines when the output is not a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(5);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// A peer that does not answer for this long is considered gone. The limit allows time for the peer to restart.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Number of recent statuses over which rates are computed.
@@ -38,7 +38,7 @@ const TABLES_MAX: usize = 9;
 /// # Errors
 /// There is no such job, or no peer answers any more.
 pub(crate) fn follow(client: &Client, job: &JobName, is_json: bool) -> Result<u8, CommandError> {
-    let mut screen = LiveScreen::of_stdout().filter(|_| !is_json);
+    let mut screen = LiveScreen::stdout().filter(|_| !is_json);
     let mut samples = Samples::default();
     let mut line_at = None;
     let status = Status { job: job.clone() };
@@ -47,11 +47,11 @@ pub(crate) fn follow(client: &Client, job: &JobName, is_json: bool) -> Result<u8
         let heard_at = Instant::now();
         samples.add(heard_at, &view);
         match &mut screen {
-            _ if is_json => terminal::line(json.trim_end()),
-            Some(screen) => screen.show(&drawn(&view, &samples, WIDTH_DEFAULT)),
-            None if line_at.is_none_or(|at: Instant| at.elapsed() >= LINE_EVERY) => {
+            _ if is_json => terminal::print_line(json.trim_end()),
+            Some(screen) => screen.show(&render(&view, &samples, WIDTH_DEFAULT)),
+            None if line_at.is_none_or(|at: Instant| at.elapsed() >= LINE_INTERVAL) => {
                 line_at = Some(heard_at);
-                terminal::line(&format!("{} {}", view.headline, speed(&view)));
+                terminal::print_line(&format!("{} {}", view.headline, speed(&view)));
             }
             None => {}
         }
@@ -85,7 +85,7 @@ impl Samples {
     }
 }
 
-fn drawn(view: &StatusView, samples: &Samples, width: u16) -> String {
+fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
     let mut text = wrapped(&view.headline, usize::from(width)).join("\n");
     let _ = write!(text, "\n\n{}\n", speed(view));
     if let Some(now) = &view.source.now {
@@ -158,12 +158,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_table_shows_its_rate_and_the_time_left() {
+    async fn table_row_shows_rate_and_eta() {
         let mut samples = Samples::default();
         samples.add(Instant::now(), &view(1_000));
         tokio::time::advance(Duration::from_secs(4)).await;
         samples.add(Instant::now(), &view(5_000));
-        let text = drawn(&view(5_000), &samples, 80);
+        let text = render(&view(5_000), &samples, 80);
         let line = text.lines().find(|line| line.starts_with("shop.orders")).expect("the table");
         let cells: Vec<&str> = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
         assert_eq!(

@@ -8,7 +8,7 @@ use crate::cli::poll::poll;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::commands::job::switch::{Switch, SwitchView};
-use crate::core::cutover::state::{CutoverPhase, obstacle};
+use crate::core::cutover::state::{CutoverPhase, switch_refused};
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::telemetry::terminal;
@@ -16,7 +16,7 @@ use crate::telemetry::terminal;
 /// Polling interval. It is short, because whoever redirects the applications is waiting for this output.
 const POLL: Duration = Duration::from_millis(50);
 /// How long the peer may be unreachable, for example during a restart.
-const AWAY_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Follows the switch, and returns its final state. Steps go to stdout, or to stderr if stdout is for JSON.
 ///
@@ -30,12 +30,16 @@ pub(crate) fn follow(client: &Client, switch: &Switch, begun: SwitchView, is_jso
     let mut waited_for = Vec::new();
     let mut hook_faults = Vec::new();
     let (mut before, mut after) = switch.hooks();
-    let watch = poll(POLL, AWAY_MAX, async || {
+    let watch = poll(POLL, UNREACHABLE_TIMEOUT, async || {
         let mut view = match first.take() {
             Some(view) => view,
-            None => client.fetch(&switch.shown(&id)).await?.1,
+            None => client.fetch(&switch.poll_command(&id)).await?.1,
         };
-        let print = if is_json { terminal::talk_line } else { terminal::line };
+        let print = if is_json {
+            terminal::eprint_line
+        } else {
+            terminal::print_line
+        };
         view.steps
             .iter()
             .filter(|step| !printed.contains(*step))
@@ -60,14 +64,14 @@ pub(crate) fn follow(client: &Client, switch: &Switch, begun: SwitchView, is_jso
         if view.faults != waited_for {
             view.faults
                 .iter()
-                .for_each(|fault| terminal::talk_line(&format!("waiting: {fault}")));
+                .for_each(|fault| terminal::eprint_line(&format!("waiting: {fault}")));
         }
         printed = view.steps;
         waited_for = view.faults;
         Ok(ControlFlow::Continue(()))
     });
     command_runtime()?.block_on(watch).inspect_err(|_| {
-        terminal::talk_line(&format!(
+        terminal::eprint_line(&format!(
             "The switch continues. Follow it on another peer: peer switch {job} --show --address …"
         ));
     })?
@@ -91,7 +95,7 @@ fn run_hook(flag: &str, command: &str, view: &SwitchView, primary: &str) -> Resu
         Err(error) => error.to_string(),
     };
     let fix = format!("correct the hook; {primary} is accepting writes");
-    Err(obstacle(
+    Err(switch_refused(
         &JobName(view.name.clone()),
         format!("{flag} failed with {found}"),
         "a hook that succeeds",

@@ -19,9 +19,9 @@ use crate::core::verify::report::Repair;
 use crate::telemetry::terminal;
 
 const POLL: Duration = Duration::from_millis(300);
-const LINE_EVERY: Duration = Duration::from_secs(2);
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to keep waiting while the job has no sink. The limit allows time for another peer to take over the job.
-const AWAY_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the comparison that `verify` started has ended.
 ///
@@ -31,22 +31,22 @@ pub(crate) fn follow(client: &Client, verify: &Verify) -> Result<(), CommandErro
     let mut running_at = Instant::now();
     let mut line_at = Instant::now();
     let mut must_resume = false;
-    let watch = poll(POLL, AWAY_MAX, async || {
+    let watch = poll(POLL, UNREACHABLE_TIMEOUT, async || {
         // After a transient error, only poll the status. The comparison may have finished in the meantime, and repeating the
         // request would restart it.
         let request = if std::mem::take(&mut must_resume) {
             verify.clone()
         } else {
-            verify.shown()
+            verify.poll_command()
         };
         let (_, view) = client.fetch(&request).await?;
         if view.is_running() {
             running_at = Instant::now();
-            if line_at.elapsed() >= LINE_EVERY {
-                terminal::talk_line(&view.progress());
+            if line_at.elapsed() >= LINE_INTERVAL {
+                terminal::eprint_line(&view.progress());
                 line_at = Instant::now();
             }
-        } else if (view.has_lost_sink() || view.report.is_none()) && running_at.elapsed() < AWAY_MAX {
+        } else if (view.has_lost_sink() || view.report.is_none()) && running_at.elapsed() < UNREACHABLE_TIMEOUT {
             // The comparing peer has stopped, or the sink has moved. Repeat the request, so that the sink's new owner resumes the
             // comparison.
             must_resume = true;
@@ -62,7 +62,7 @@ pub(crate) fn follow(client: &Client, verify: &Verify) -> Result<(), CommandErro
 /// Handles Ctrl-C: stops a repair, but lets a read-only comparison continue. Returns an error that says which happened.
 fn interrupted(client: &Client, verify: &Verify) -> CommandError {
     let job = &verify.job;
-    let (found, fix) = if verify.repair == Repair::Apply && client.run(&verify.stopped()).is_ok() {
+    let (found, fix) = if verify.repair == Repair::Apply && client.run(&verify.stop_command()).is_ok() {
         (
             "interrupted by Ctrl-C; the repair is stopped".to_owned(),
             "run the same command to continue the repair".to_owned(),

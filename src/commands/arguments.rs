@@ -114,12 +114,12 @@ impl JobText {
         }
     }
 
-    pub(crate) fn of_text(text: String) -> Self {
+    pub(crate) fn from_text(text: String) -> Self {
         Self { text, ..Self::default() }
     }
 
     /// Wraps an already parsed job, for a command that runs in this process.
-    pub(crate) fn of_spec(spec: JobSpec) -> Self {
+    pub(crate) fn from_spec(spec: JobSpec) -> Self {
         Self {
             resolved: Some(Box::new(spec)),
             ..Self::default()
@@ -172,7 +172,7 @@ impl JobText {
         read.expect("reading does not panic, and nobody cancels it")
     }
 
-    pub fn unfit(what: &str, found: String) -> CommandError {
+    pub fn invalid(what: &str, found: String) -> CommandError {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
         CommandError::invalid(Fault::new(
             ErrorCode::InvalidJobText,
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn job_names_keep_to_the_rule() {
+    fn validates_job_names() {
         for good in ["a", "0", "Orders-2_x", &"a".repeat(64)] {
             assert_eq!(job_name(good).expect(good).0, good);
         }

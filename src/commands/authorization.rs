@@ -42,23 +42,23 @@ pub struct Access<'a> {
 impl<'a> Access<'a> {
     /// Returns the access requirement for a command that changes nothing and connects to no server. Such a command is harmless
     /// even if an attacker tricks another program into sending it to the shell's port.
-    pub fn to_view(role: Role, scope: AccessScope<'a>) -> Self {
+    pub fn read(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Views;
         Self { role, effect, scope }
     }
 
     /// Returns the access requirement for a command that changes nothing, but connects to databases or shows row data.
-    pub fn to_ask(role: Role, scope: AccessScope<'a>) -> Self {
+    pub fn probe(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Asks;
         Self { role, effect, scope }
     }
 
-    pub fn to_change(role: Role, scope: AccessScope<'a>) -> Self {
+    pub fn write(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Changes;
         Self { role, effect, scope }
     }
 
-    pub fn only_views(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.effect == Effect::Views
     }
 
@@ -67,7 +67,7 @@ impl<'a> Access<'a> {
         self.effect == Effect::Changes
     }
 
-    pub fn is_about_text(&self) -> bool {
+    pub fn needs_job_text(&self) -> bool {
         self.scope == AccessScope::Text
     }
 
@@ -83,14 +83,14 @@ impl<'a> Access<'a> {
     /// # Errors
     /// The error names the caller, the required role, and how to get that role.
     pub fn check(&self, caller: &Caller, command: &str) -> Result<(), CommandError> {
-        if !caller.may(self.role) {
-            return Err(without_role(caller, command, self.role));
+        if !caller.has_role(self.role) {
+            return Err(missing_role(caller, command, self.role));
         }
         match self.scope {
             AccessScope::Job(job) => check_job(caller, job),
             AccessScope::Cluster if self.is_change() && !caller.jobs().is_everything() => {
                 let what = format!("`{command}`, which affects the whole cluster");
-                Err(outside(caller, &what))
+                Err(out_of_scope(caller, &what))
             }
             _ => Ok(()),
         }
@@ -102,10 +102,10 @@ pub(crate) fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandErr
     if caller.covers(job) {
         return Ok(());
     }
-    Err(outside(caller, &format!("job {job}")))
+    Err(out_of_scope(caller, &format!("job {job}")))
 }
 
-fn outside(caller: &Caller, what: &str) -> CommandError {
+fn out_of_scope(caller: &Caller, what: &str) -> CommandError {
     let found = format!(
         "requested by {}, who is limited to the jobs {}",
         caller.describe(),
@@ -121,7 +121,7 @@ fn outside(caller: &Caller, what: &str) -> CommandError {
     CommandError::new(CommandErrorKind::Forbidden, fault)
 }
 
-fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
+fn missing_role(caller: &Caller, command: &str, role: Role) -> CommandError {
     let found = format!("requested by {}", caller.describe());
     let expected = format!("a caller whose role is {role}");
     if caller.role().is_some() {
@@ -178,9 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_who_was_seen_which_role_is_needed_and_what_to_do() {
+    fn denial_names_caller_role_and_fix() {
         let job = JobName("orders".into());
-        let access = Access::to_change(Role::Operator, AccessScope::Job(&job));
+        let access = Access::write(Role::Operator, AccessScope::Job(&job));
         let viewer = Caller::user("anna", Some(Role::Viewer), "the socket");
         let text = refusal(access, &viewer);
         assert!(text.contains("user anna from the socket, whose role is viewer"), "{text}");
@@ -194,19 +194,19 @@ mod tests {
     }
 
     #[test]
-    fn a_token_for_some_jobs_reaches_neither_others_nor_the_cluster() {
+    fn scoped_token_is_limited_to_its_jobs() {
         let (own, other) = (JobName("shop-1".into()), JobName("orders".into()));
         let pattern = JobPattern::parse("shop-*").expect("a pattern");
         let caller = Caller::token("ci", Role::Admin, pattern, "10.0.0.7");
         assert!(
-            Access::to_change(Role::Operator, AccessScope::Job(&own))
+            Access::write(Role::Operator, AccessScope::Job(&own))
                 .check(&caller, "pause")
                 .is_ok()
         );
-        assert!(refusal(Access::to_change(Role::Operator, AccessScope::Job(&other)), &caller).contains("PEER2203"));
-        assert!(refusal(Access::to_change(Role::Admin, AccessScope::Cluster), &caller).contains("PEER2203"));
+        assert!(refusal(Access::write(Role::Operator, AccessScope::Job(&other)), &caller).contains("PEER2203"));
+        assert!(refusal(Access::write(Role::Admin, AccessScope::Cluster), &caller).contains("PEER2203"));
         assert!(
-            Access::to_view(Role::Viewer, AccessScope::Cluster)
+            Access::read(Role::Viewer, AccessScope::Cluster)
                 .check(&caller, "members")
                 .is_ok()
         );

@@ -48,7 +48,7 @@ impl CommandErrorKind {
     }
 
     /// Maps the HTTP status of a peer's error response to a kind. Kinds that share a status also share an exit code.
-    pub fn of_refusal(status: u16) -> Self {
+    pub fn from_status(status: u16) -> Self {
         let kinds = [
             Self::Invalid,
             Self::Unauthenticated,
@@ -61,7 +61,7 @@ impl CommandErrorKind {
     }
 
     /// Returns whether the error is transient, for example because the peer is starting or busy.
-    pub fn may_pass(self) -> bool {
+    pub fn is_transient(self) -> bool {
         matches!(self, Self::NotReady | Self::NoPeer)
     }
 
@@ -149,7 +149,7 @@ impl CommandError {
 
     /// Adds a "did you mean" suggestion if one of the `known` names is similar to `word`.
     #[must_use]
-    pub fn or_meant<'a>(mut self, word: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn with_suggestion<'a>(mut self, word: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
         if let (Some(meant), Some(fault)) = (nearest(word, known), self.faults.0.first_mut()) {
             fault.fix = redactable!("did you mean `{meant}`? Otherwise, {}", fault.fix);
         }
@@ -188,20 +188,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_knows_which_refusals_may_pass() {
+    fn classifies_transient_errors() {
         for kind in [
             CommandErrorKind::NotReady,
             CommandErrorKind::Forbidden,
             CommandErrorKind::Exists,
         ] {
-            assert_eq!(CommandErrorKind::of_refusal(kind.status()), kind);
+            assert_eq!(CommandErrorKind::from_status(kind.status()), kind);
         }
-        assert_eq!(CommandErrorKind::of_refusal(500), CommandErrorKind::Failed);
-        assert!(CommandErrorKind::of_refusal(503).may_pass() && !CommandErrorKind::of_refusal(400).may_pass());
+        assert_eq!(CommandErrorKind::from_status(500), CommandErrorKind::Failed);
+        assert!(CommandErrorKind::from_status(503).is_transient() && !CommandErrorKind::from_status(400).is_transient());
     }
 
     #[test]
-    fn the_json_repeats_the_first_fault_and_lists_all() {
+    fn json_has_first_fault_and_full_list() {
         let fault = |code| Fault::new(code, "port", "70000", "1 to 65535", "choose a port");
         let error = CommandError::invalid(Faults(vec![
             fault(ErrorCode::JobFileSyntax),

@@ -38,7 +38,7 @@ pub(crate) fn overview(root: &Command) -> String {
 }
 
 /// A command's synopsis with its required arguments: `revert JOB VERSION`.
-fn form(name: &str, command: &Command, file: &str) -> String {
+fn synopsis(name: &str, command: &Command, file: &str) -> String {
     let mut form = name.to_owned();
     if command.is_subcommand_required_set() {
         form.push_str(" COMMAND");
@@ -89,12 +89,12 @@ pub(crate) fn no_such_command(name: &str, root: &Command) -> CommandError {
         return CommandError::usage(&what, "no such command", "a command", &fix);
     }
     let error = CommandError::usage(&what, "no such command", "a command", "`help` lists the commands");
-    error.or_meant(name, root.get_subcommands().map(Command::get_name))
+    error.with_suggestion(name, root.get_subcommands().map(Command::get_name))
 }
 
 /// Converts a clap error to a `CommandError`. `name` includes the command's noun, and `file` is the placeholder for a job file.
 pub(crate) fn usage_error(error: &clap::Error, name: &str, command: &Command, file: &str) -> CommandError {
-    if let Some(own) = own_error(error) {
+    if let Some(own) = parser_error(error) {
         return own;
     }
     let found = match (error.kind(), error.get(ContextKind::InvalidArg)) {
@@ -112,12 +112,12 @@ pub(crate) fn usage_error(error: &clap::Error, name: &str, command: &Command, fi
     CommandError::usage(
         &format!("`{name}`"),
         &found,
-        &format!("`{}`", form(name, command, file)),
+        &format!("`{}`", synopsis(name, command, file)),
         &format!("type `help {name}` for its flags and an example"),
     )
 }
 
 /// Extracts the error that one of our value parsers returned; `None` if clap itself rejected the argument.
-pub(crate) fn own_error(error: &clap::Error) -> Option<CommandError> {
+pub(crate) fn parser_error(error: &clap::Error) -> Option<CommandError> {
     error.source()?.downcast_ref::<CommandError>().cloned()
 }

@@ -211,7 +211,7 @@ pub struct HttpRequest {
 
 impl HttpRequest {
     /// Builds the request for a command, using the first of its routes that matches.
-    pub(crate) fn of<C: PeerCommand>(command: &C) -> Self {
+    pub(crate) fn new<C: PeerCommand>(command: &C) -> Self {
         let fields = serde_json::to_value(command).expect("the arguments of a command that is sent serialize");
         let request = C::ROUTES.iter().find_map(|route| route.request(&fields));
         request.expect("every form of a command has a route")
@@ -278,7 +278,7 @@ impl HttpRequest {
     fn body_field(&self) -> Result<Option<(&'static str, Input)>, CommandError> {
         Ok(match self.route.body {
             BodyUse::Text(field) => {
-                let text = std::str::from_utf8(&self.body).map_err(|error| JobText::unfit("body", error.to_string()))?;
+                let text = std::str::from_utf8(&self.body).map_err(|error| JobText::invalid("body", error.to_string()))?;
                 Some((field, Input::Text(text.to_owned())))
             }
             BodyUse::Json(field) => {

@@ -134,7 +134,7 @@ fn parts(request: &HttpRequest) -> [String; 3] {
 }
 
 #[test]
-fn each_command_line_has_its_request_and_its_audit_record() {
+fn commands_map_to_requests_and_audit_records() {
     for row in rows(SENT) {
         let (sent, (request, received)) = (typed(&row[0]), receive(&row[1]));
         assert_eq!(parts(&sent.to_request()), parts(&request), "{row:?}");
@@ -154,7 +154,7 @@ fn every_route_is_in_the_table() {
 }
 
 #[test]
-fn other_clients_get_the_defaults_of_the_command_line() {
+fn http_defaults_match_cli_defaults() {
     for row in rows(ACCEPTED) {
         let received = without_local_options(receive(&row[0]).1.expect(&row[0]));
         assert_eq!(received, without_local_options(typed(&row[1])), "{row:?}");
@@ -169,7 +169,7 @@ fn invalid_unknown_and_local_parameters_are_refused() {
 }
 
 #[test]
-fn the_precondition_of_the_page_reaches_the_command() {
+fn holds_precondition_is_passed_to_command() {
     for action in ["resume", "restart"] {
         let (_, command) = receive(&format!("POST /v1/jobs/orders/{action}?expect_holds=0123"));
         assert!(
@@ -180,7 +180,7 @@ fn the_precondition_of_the_page_reaches_the_command() {
 }
 
 #[test]
-fn openapi_has_exactly_the_routes_of_the_listener() {
+fn openapi_matches_served_routes() {
     let others = ["GET /metrics", "GET /v1/health", "GET /v1/ready"].map(str::to_owned);
     let routes = Command::routes().into_iter();
     let routes = routes.map(|(route, _)| format!("{} {}", route.method, route.path));
@@ -196,7 +196,7 @@ fn openapi_has_exactly_the_routes_of_the_listener() {
 }
 
 #[test]
-fn openapi_has_every_parameter_that_the_command_line_sends() {
+fn openapi_covers_all_cli_parameters() {
     let openapi: Value = serde_json::from_str(OPENAPI).expect("JSON");
     for row in rows(SENT) {
         let request = receive(&row[1]).0;
@@ -215,9 +215,9 @@ fn openapi_has_every_parameter_that_the_command_line_sends() {
 }
 
 #[test]
-fn a_client_that_follows_a_switch_sends_its_id() {
+fn switch_polling_sends_its_id() {
     let Command::Switch(switch) = typed("switch orders") else {
         panic!("not a switch");
     };
-    assert_eq!(HttpRequest::of(&switch.shown("abc")).query, "id=abc");
+    assert_eq!(HttpRequest::new(&switch.poll_command("abc")).query, "id=abc");
 }

@@ -11,7 +11,7 @@ use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::commands::AnswerText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::target::TargetView;
-use crate::core::cutover::state::{Cutover, CutoverPhase, obstacle};
+use crate::core::cutover::state::{Cutover, CutoverPhase, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::health::summary::Desired;
@@ -23,7 +23,7 @@ use crate::core::job::record::JobRecord;
 ///
 /// # Errors
 /// `Unknown` if there is none.
-pub fn living_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, CommandError> {
+pub fn live_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, CommandError> {
     let table = peer.jobs().view();
     let found = table.get(name).filter(|record| record.is_alive()).cloned();
     found.ok_or_else(|| no_such_job(peer, name))
@@ -40,7 +40,7 @@ pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
         return Ok(());
     }
     let fix = format!("wait for the switch to finish, or run `peer switch {} --abort`", record.name);
-    Err(CommandError::exists(obstacle(
+    Err(CommandError::exists(switch_refused(
         &record.name,
         "a switch is in progress",
         "a job that is not being switched",
@@ -56,7 +56,7 @@ pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
     if Cutover::current(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed) {
         return Ok(());
     }
-    Err(CommandError::exists(obstacle(
+    Err(CommandError::exists(switch_refused(
         &record.name,
         "the job was switched, and applications write to its target now",
         "a switched job to remain stopped",
@@ -70,7 +70,7 @@ pub fn no_such_job(peer: &PeerHandle, name: &JobName) -> CommandError {
     let living = table
         .records()
         .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
-    CommandError::unknown_job(&name.0).or_meant(&name.0, living.map(|record| record.name.0.as_str()))
+    CommandError::unknown_job(&name.0).with_suggestion(&name.0, living.map(|record| record.name.0.as_str()))
 }
 
 /// Changes a job and broadcasts the change to the other peers. `action` and `desired` are reported in the answer.
@@ -84,7 +84,7 @@ pub async fn change_job(
     action: &str,
     desired: Option<Desired>,
 ) -> Result<ChangeView, CommandError> {
-    let old = living_job(peer, name)?;
+    let old = live_job(peer, name)?;
     let changed = peer.jobs().change(name, change).await;
     let (record, changed) = changed.map_err(|error| table_error(name, error))?;
     peer.jobs().broadcast(&record).await;

@@ -2,8 +2,8 @@
 //! also pins the servers' certificates, and marks the tables that are shared with other jobs.
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::check::shown_certificate;
-use crate::actors::requests::job_overlap::have_one_target;
+use crate::actors::requests::check::server_certificate;
+use crate::actors::requests::job_overlap::share_target;
 use crate::actors::requests::job_overlap::writers_of_cluster;
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::error::CommandError;
@@ -12,7 +12,7 @@ use crate::core::access::role::Role;
 use crate::core::check::finding::Finding;
 use crate::core::check::finding::Severity;
 use crate::core::check::overlap;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::job_file::JobFile;
@@ -37,14 +37,14 @@ pub(super) fn restore_passwords(peer: &PeerHandle, spec: &mut JobSpec) -> Result
     let old = existing(peer, spec);
     // Allow an unrestricted admin to keep the passwords while changing how a server is verified. Such an admin can read the
     // passwords from a snapshot anyway.
-    let is_unrestricted = peer.caller().may(Role::Admin) && peer.caller().jobs().is_everything();
+    let is_unrestricted = peer.caller().has_role(Role::Admin) && peer.caller().jobs().is_everything();
     for task in [Task::Source, Task::Sink] {
         if spec.database(task).password != Secret::Text(REDACTED.to_owned()) {
             continue;
         }
         let known = old
             .as_ref()
-            .filter(|old| has_same_login(old, spec, task) && (is_unrestricted || has_same_proof(old, spec, task)));
+            .filter(|old| has_same_login(old, spec, task) && (is_unrestricted || has_same_tls(old, spec, task)));
         let Some(known) = known else {
             return Err(CommandError::invalid(Fault::new(
                 ErrorCode::JobFileInvalidValue,
@@ -68,7 +68,7 @@ pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Findi
     let old = existing(peer, spec);
     // Fetching a certificate makes a peer connect to the server, which only an admin may request. Other callers can only reuse a
     // certificate that is pinned in one of their jobs.
-    let is_admin = peer.caller().may(Role::Admin);
+    let is_admin = peer.caller().has_role(Role::Admin);
     let known = if is_admin {
         Vec::from_iter(old.clone())
     } else {
@@ -86,7 +86,7 @@ pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Findi
             .find(|known| is_same_server(known, database));
         let mut certificate = same.and_then(|known| known.tls_certificate.clone());
         if certificate.is_none() && is_admin {
-            let shown = shown_certificate(peer.me(), spec, task).await;
+            let shown = server_certificate(peer.me(), spec, task).await;
             notes.push(pin_note(database, shown.as_deref()));
             certificate = shown;
         }
@@ -108,7 +108,7 @@ pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Findi
 /// Keeps the job's original DTLE file if the output of `peer show`, which does not include that file, is resubmitted unchanged.
 pub(super) fn keep_origin(peer: &PeerHandle, spec: &mut JobSpec) {
     if let Some(old) = existing(peer, spec).filter(|old| old.imported.is_some() && spec.imported.is_none())
-        && JobFile::of(&old).render().0 == JobFile::of(spec).render().0
+        && JobFile::new(&old).render().0 == JobFile::new(spec).render().0
     {
         spec.imported = old.imported;
     }
@@ -135,7 +135,7 @@ fn has_same_login(old: &JobSpec, new: &JobSpec, task: Task) -> bool {
 
 /// Returns whether both jobs verify the server's identity in the same way. Two versions of a DTLE job always count as the same,
 /// because the new version later inherits the old version's pinned certificate.
-fn has_same_proof(old: &JobSpec, new: &JobSpec, task: Task) -> bool {
+fn has_same_tls(old: &JobSpec, new: &JobSpec, task: Task) -> bool {
     let [before, after] = [old, new]
         .map(|spec| spec.database(task))
         .map(|database| (database.tls, &database.tls_ca, &database.tls_certificate));
@@ -170,14 +170,14 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
 /// Sets `merge = true` on the tables that other DTLE jobs also write. DTLE lets any number of jobs write one table, but `peer`
 /// requires this setting on the later job. The setting restricts `verify` and `TRUNCATE`, so it is added only where needed.
 async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Finding> {
-    let is_neighbour = |other: &JobSpec| other.name != spec.name && have_one_target(spec, other);
+    let is_neighbour = |other: &JobSpec| other.name != spec.name && share_target(spec, other);
     let neighbours = Vec::from_iter(jobs_of(peer, &spec.name).into_iter().filter(is_neighbour));
     if !neighbours.iter().any(|other| other.imported.is_some()) || spec.sink.as_mysql()?.existing_table == ExistingTable::Drop {
         return None;
     }
     let mut own = planned_tables(peer.me(), spec).await.own;
     let awaited = Vec::from_iter(
-        Own::named(spec)
+        JobTableInfo::named(spec)
             .into_iter()
             .filter(|named| own.iter().all(|table| table.source != named.source)),
     );
@@ -185,18 +185,18 @@ async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Fi
     let writers = writers_of_cluster(peer.jobs(), spec, &own).await;
     // Do not merge with a job that was purged through Nomad's API, or with a job that reads the same source table. Such a job has
     // already written the same rows, so the check must refuse the new job.
-    let is_partner = |table: &Own, other: &JobSpec| {
+    let is_partner = |table: &JobTableInfo, other: &JobSpec| {
         let is_hidden = peer.jobs().view().get(&other.name).is_some_and(|record| record.is_hidden());
         let reads_same = is_same_server(&other.source.endpoint, &spec.source.endpoint)
             && choose_one(&other.tables, &other.selection, &table.source).is_some();
         other.imported.is_some() && !is_hidden && !reads_same
     };
     own.retain(|table| {
-        let mut rivals = overlap::clashing_jobs(table, &writers).peekable();
+        let mut rivals = overlap::colliding_jobs(table, &writers).peekable();
         rivals.peek().is_some()
             && rivals.all(|job| neighbours.iter().any(|other| other.name.0 == job && is_partner(table, other)))
     });
-    let rule_of = |table: &Own| Some(choose_one(&spec.tables, &spec.selection, &table.source)?.rule?.which);
+    let rule_of = |table: &JobTableInfo| Some(choose_one(&spec.tables, &spec.selection, &table.source)?.rule?.which);
     let shared = Vec::from_iter(own.iter().filter_map(rule_of));
     merge_rules(spec, &shared);
     let found = format!(

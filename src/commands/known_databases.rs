@@ -10,7 +10,7 @@
 //! the caller has no access to.
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::job_overlap::{have_one_target, writers_of_cluster};
+use crate::actors::requests::job_overlap::{share_target, writers_of_cluster};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
@@ -19,7 +19,7 @@ use crate::commands::job_import;
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::check::grants::literal_prefix;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::default_value::is_default;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -49,12 +49,12 @@ pub(crate) async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change:
 pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool) -> Result<JobSpec, CommandError> {
     let caller = peer.caller();
     check_job(caller, &spec.name)?;
-    if caller.may(Role::Admin) {
+    if caller.has_role(Role::Admin) {
         return Ok(spec);
     }
     let known = jobs_of(peer, &spec.name);
     let spec = with_known_databases(&spec, &known).ok_or_else(|| unknown_databases(&spec, caller))?;
-    if is_change && !known.iter().any(|old| writes_the_same(&spec, old)) {
+    if is_change && !known.iter().any(|old| has_same_targets(&spec, old)) {
         check_tables(peer, &spec).await?;
     }
     Ok(spec)
@@ -118,7 +118,7 @@ fn is_same(wanted: &DatabaseSpec, known: &DatabaseSpec) -> bool {
 }
 
 /// Returns whether `spec` is the existing job `old`, and writes to the same tables in the same way.
-fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
+fn has_same_targets(spec: &JobSpec, old: &JobSpec) -> bool {
     spec.name == old.name
         && spec.source.endpoint == old.source.endpoint
         && spec.sink.endpoint() == old.sink.endpoint()
@@ -133,7 +133,7 @@ fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
 /// If the caller is limited to certain jobs, this queries the source for its tables.
 async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
     let caller = peer.caller();
-    let refuse = |found: String| Err(not_theirs(&spec.name, found, caller));
+    let refuse = |found: String| Err(table_forbidden(&spec.name, found, caller));
     if !is_default(&existing_table(spec)) {
         return refuse("`existing_table` lets the job overwrite rows on the target".to_owned());
     }
@@ -168,12 +168,12 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
         .records()
         .filter(|record| !caller.covers(&record.name))
         .filter_map(|record| record.job_spec());
-    let mut foreign = foreign.filter(|other| have_one_target(spec, other));
+    let mut foreign = foreign.filter(|other| share_target(spec, other));
     if foreign.any(|other| may_share_tables(spec, &other)) {
         return refuse("the job's patterns can match tables that another job writes to, now or later".to_owned());
     }
     let planned = planned_tables(peer.me(), spec).await;
-    let named = Own::named(spec);
+    let named = JobTableInfo::named(spec);
     let is_known = planned.tables.is_some() || (!named.is_empty() && spec.selection.is_empty());
     if !is_known {
         return refuse("the job's tables are unknown, because they cannot be listed on the source".to_owned());
@@ -250,7 +250,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
     CommandError::new(CommandErrorKind::Forbidden, fault)
 }
 
-fn not_theirs(job: &JobName, found: String, caller: &Caller) -> CommandError {
+fn table_forbidden(job: &JobName, found: String, caller: &Caller) -> CommandError {
     let fault = Fault::new(
         ErrorCode::ForeignTargetTables,
         format!("tables of job {job}"),
@@ -287,7 +287,7 @@ table = "orders"
     }
 
     #[test]
-    fn a_password_is_neither_compared_nor_taken_from_the_text() {
+    fn submitted_password_is_ignored() {
         let known = [job(&[])];
         for guess in ["right", "wrong"] {
             let found = with_known_databases(&job(&[("right", guess)]), &known);
@@ -296,7 +296,7 @@ table = "orders"
     }
 
     #[test]
-    fn databases_are_known_as_they_stand_together_in_one_job() {
+    fn source_and_target_must_match_same_known_job() {
         let other = job(&[("\"a\"", "\"c\""), ("\"b\"", "\"d\"")]);
         let known = [job(&[]), other];
         assert!(with_known_databases(&job(&[("shop-1", "shop-2")]), &known).is_some());
@@ -313,9 +313,9 @@ table = "orders"
     }
 
     #[test]
-    fn only_a_version_that_writes_the_same_needs_no_inspection_of_its_tables() {
+    fn unchanged_targets_skip_table_check() {
         let old = job(&[]);
-        assert!(writes_the_same(
+        assert!(has_same_targets(
             &job(&[("[[tables]]", "[link]\nrate = \"1 MB/s\"\n[[tables]]")]),
             &old
         ));
@@ -324,7 +324,7 @@ table = "orders"
             ("\"orders\"", "\"customers\""),
             ("[sink]", "[sink]\nexisting_table = \"drop\""),
         ] {
-            assert!(!writes_the_same(&job(&[(from, to)]), &old), "{from} {to}");
+            assert!(!has_same_targets(&job(&[(from, to)]), &old), "{from} {to}");
         }
     }
 }

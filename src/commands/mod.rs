@@ -32,7 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::check::CHECK_TIME_MAX;
+use crate::actors::requests::check::CHECK_TIMEOUT;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, bad_token};
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -46,9 +46,9 @@ use crate::core::redactable::{Audience, rendered};
 use crate::core::supervision::Readiness;
 
 /// Maximum wait for an answer. A peer needs at most 5 s, so only a stuck peer reaches this limit.
-pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum wait for the answer of a command that checks databases.
-pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX.as_secs() + ANSWER_TIME_MAX.as_secs());
+pub const CHECKED_ANSWER_TIMEOUT: Duration = Duration::from_secs(CHECK_TIMEOUT.as_secs() + RESPONSE_TIMEOUT.as_secs());
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
 pub trait PeerCommand: Serialize + DeserializeOwned + Send {
@@ -57,7 +57,7 @@ pub trait PeerCommand: Serialize + DeserializeOwned + Send {
     /// The HTTP routes of the command. The command line uses the first route that matches the arguments.
     const ROUTES: &'static [Route];
 
-    const TIME_MAX: Duration = ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
     /// Returns the required role, the scope, and whether the command changes anything.
     fn access(&self) -> Access<'_>;
@@ -66,7 +66,7 @@ pub trait PeerCommand: Serialize + DeserializeOwned + Send {
 
     /// Returns the arguments to record in the audit log, excluding the command's name and job. `None` means that the arguments
     /// are taken from the HTTP request.
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         None
     }
 
@@ -97,11 +97,11 @@ pub trait AnswerText {
     }
 }
 
-pub type Answering<'a> = Pin<Box<dyn Future<Output = Result<CommandAnswer, CommandError>> + Send + 'a>>;
+pub type AnswerFuture<'a> = Pin<Box<dyn Future<Output = Result<CommandAnswer, CommandError>> + Send + 'a>>;
 
 /// The context of a request: the caller and the stated reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asking {
+pub struct RequestContext {
     pub caller: Caller,
     /// The value of `--reason`; empty if the caller gave none.
     pub reason: String,
@@ -110,7 +110,7 @@ pub struct Asking {
 /// Runs commands for the listeners. Implemented by the peer, and by scripted fakes in tests.
 pub trait CommandRunner: Send + Sync + 'static {
     /// Runs one command for an authorized caller.
-    fn run(&self, caller: &Caller, command: Command) -> Answering<'_>;
+    fn run(&self, caller: &Caller, command: Command) -> AnswerFuture<'_>;
 
     /// Looks up the token that a caller presents from `origin`.
     ///
@@ -118,9 +118,9 @@ pub trait CommandRunner: Send + Sync + 'static {
     /// The token is unknown to this cluster, or is no longer valid.
     fn find_token(&self, token: &str, origin: &str) -> Result<Caller, TokenRefusal>;
 
-    /// Writes an audit entry, and returns when it is durable. `is_stranger` is true if the caller was refused as unauthenticated
+    /// Writes an audit entry, and returns when it is durable. `is_anonymous` is true if the caller was refused as unauthenticated
     /// or unauthorized.
-    fn write_audit(&self, entry: AuditEntry, is_stranger: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+    fn write_audit(&self, entry: AuditEntry, is_anonymous: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
     /// Counts a change against the caller's quota in the audit log, and returns whether the quota allows it.
     fn admits_change(&self, _caller: &Caller) -> bool {
@@ -131,10 +131,10 @@ pub trait CommandRunner: Send + Sync + 'static {
 }
 
 impl CommandRunner for PeerHandle {
-    fn run(&self, caller: &Caller, mut command: Command) -> Answering<'_> {
+    fn run(&self, caller: &Caller, mut command: Command) -> AnswerFuture<'_> {
         let peer = self.for_caller(caller);
         Box::pin(async move {
-            let (is_about_text, is_change) = (command.access().is_about_text(), command.access().is_change());
+            let (is_about_text, is_change) = (command.access().needs_job_text(), command.access().is_change());
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
                 known_databases::check_text(&peer, text, is_change).await?;
             }
@@ -151,13 +151,13 @@ impl CommandRunner for PeerHandle {
         Ok(Caller::token(name, record.role, record.jobs.clone(), origin))
     }
 
-    fn write_audit(&self, entry: AuditEntry, is_stranger: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    fn write_audit(&self, entry: AuditEntry, is_anonymous: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let entry = AuditEntry {
             at: self.wall_text(),
             peer: self.name().to_owned(),
             ..entry
         };
-        Box::pin(self.access().audit.write(entry, is_stranger))
+        Box::pin(self.access().audit.write(entry, is_anonymous))
     }
 
     fn admits_change(&self, caller: &Caller) -> bool {
@@ -187,7 +187,7 @@ pub async fn caller_of_token(runner: &dyn CommandRunner, token: &str, origin: &i
     if refusal == TokenRefusal::NotYetKnown {
         return Err(error);
     }
-    let entry = AuditEntry::of(&shown_by, "auth", "", "");
+    let entry = AuditEntry::new(&shown_by, "auth", "", "");
     runner.write_audit(refused_entry(entry, &error), true).await;
     Err(error)
 }
@@ -203,15 +203,19 @@ fn refused_entry(entry: AuditEntry, error: &CommandError) -> AuditEntry {
 ///
 /// # Errors
 /// If the command was refused, nothing was changed. If it timed out, the outcome is unknown.
-pub async fn answer(runner: &dyn CommandRunner, asking: &Asking, command: Command) -> Result<CommandAnswer, CommandError> {
+pub async fn answer(
+    runner: &dyn CommandRunner,
+    context: &RequestContext,
+    command: Command,
+) -> Result<CommandAnswer, CommandError> {
     // Redact the answer or error for this caller only after the audit entry is written. The caller may be allowed to see details
     // that must stay out of the audit log, which viewers can read.
-    let audience = if asking.caller.may(Role::Operator) {
+    let audience = if context.caller.has_role(Role::Operator) {
         Audience::Operator
     } else {
         Audience::Viewer
     };
-    let answer = run_audited(runner, asking, command.clone())
+    let answer = run_audited(runner, context, command.clone())
         .await
         .map_err(|error| error.rendered(audience))?;
     let Some(json) = rendered(&answer, audience) else {
@@ -222,38 +226,42 @@ pub async fn answer(runner: &dyn CommandRunner, asking: &Asking, command: Comman
         .map_err(|_| CommandError::not_ready("this answer", "it cannot be rendered"))
 }
 
-async fn run_audited(runner: &dyn CommandRunner, asking: &Asking, mut command: Command) -> Result<CommandAnswer, CommandError> {
-    let Asking { caller, reason } = asking;
+async fn run_audited(
+    runner: &dyn CommandRunner,
+    context: &RequestContext,
+    mut command: Command,
+) -> Result<CommandAnswer, CommandError> {
+    let RequestContext { caller, reason } = context;
     let name = command.name();
     let access = command.access();
     let admitted = access.check(caller, &name);
     let (is_change, job) = (access.is_change(), access.job().cloned());
     if !is_change {
         admitted?;
-        return run_in_time(runner, caller, command).await;
+        return run_with_timeout(runner, caller, command).await;
     }
     let job = match (job, command.job_text()) {
         (None, Some(text)) if admitted.is_ok() => text.any_job_name().await,
         (job, text) => job.or_else(|| text?.job_name()),
     };
-    let entry = AuditEntry::of(caller, &name, &command.arguments(), reason).for_job(job);
+    let entry = AuditEntry::new(caller, &name, &command.arguments(), reason).for_job(job);
     let answered = match admitted {
         Ok(()) if !runner.admits_change(caller) => Err(authorization::too_many_changes(caller)),
-        Ok(()) => run_in_time(runner, caller, command).await,
+        Ok(()) => run_with_timeout(runner, caller, command).await,
         Err(error) => Err(error),
     };
     let refused = answered.as_ref().err();
-    let is_stranger =
+    let is_anonymous =
         refused.is_some_and(|error| matches!(error.kind, CommandErrorKind::Unauthenticated | CommandErrorKind::Forbidden));
     let entry = match refused {
         Some(error) => refused_entry(entry, error),
         None => entry,
     };
-    runner.write_audit(entry, is_stranger).await;
+    runner.write_audit(entry, is_anonymous).await;
     answered
 }
 
-async fn run_in_time(runner: &dyn CommandRunner, caller: &Caller, command: Command) -> Result<CommandAnswer, CommandError> {
+async fn run_with_timeout(runner: &dyn CommandRunner, caller: &Caller, command: Command) -> Result<CommandAnswer, CommandError> {
     let limit = command.time_max();
     match tokio::time::timeout(limit, runner.run(caller, command)).await {
         Ok(answer) => answer,
@@ -297,21 +305,21 @@ macro_rules! commands {
             }
 
             /// Each future is boxed separately, so that the compiler does not build one state machine for all commands.
-            fn run(self, peer: &PeerHandle) -> Answering<'_> {
+            fn run(self, peer: &PeerHandle) -> AnswerFuture<'_> {
                 match self {
                     $(Self::$name(command) => Box::pin(async move { command.run(peer).await.map(CommandAnswer::$name) }),)+
                 }
             }
 
-            fn typed(&self) -> Option<String> {
+            fn audit_arguments(&self) -> Option<String> {
                 match self {
-                    $(Self::$name(command) => command.typed(),)+
+                    $(Self::$name(command) => command.audit_arguments(),)+
                 }
             }
 
             pub(crate) fn to_request(&self) -> HttpRequest {
                 match self {
-                    $(Self::$name(command) => HttpRequest::of(command),)+
+                    $(Self::$name(command) => HttpRequest::new(command),)+
                 }
             }
 
@@ -341,7 +349,7 @@ macro_rules! commands {
 
             pub fn time_max(&self) -> Duration {
                 match self {
-                    $(Self::$name(_) => <$arguments>::TIME_MAX,)+
+                    $(Self::$name(_) => <$arguments>::TIMEOUT,)+
                 }
             }
 
@@ -378,8 +386,8 @@ impl Command {
     /// Returns the arguments to record in the audit log, without the command's name and job. A job file's text is omitted too,
     /// because the job's history records that version.
     fn arguments(&self) -> String {
-        if let Some(typed) = self.typed() {
-            return typed;
+        if let Some(audit_arguments) = self.audit_arguments() {
+            return audit_arguments;
         }
         let request = self.to_request();
         let has_text = self.clone().job_text().is_some();

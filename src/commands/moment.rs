@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_says_its_zone_its_age_and_another_day() {
+    fn timestamp_shows_zone_age_and_date() {
         let now = "2026-12-23T07:34:40.000Z";
         assert_eq!(since("2026-12-23T07:22:11.700Z", now), "07:22 UTC (12 min)");
         assert_eq!(since("2026-12-20T23:59:59Z", now), "2026-12-20 23:59 UTC (2 days)");
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_has_one_unit() {
+    fn span_has_one_unit() {
         assert_eq!(
             [9_000, 300_000, 7_300_000, 200_000_000].map(span),
             ["9 s", "5 min", "2 h", "2 days"]

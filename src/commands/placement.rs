@@ -4,12 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::commands::text::{UNKNOWN, or_unknown, put_wrapped, table};
+use crate::commands::text::{UNKNOWN, or_unknown, table, write_wrapped};
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::member::{Member, name_of};
 use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
-use crate::core::placement::summary::{Placed, VerdictTotals, why};
+use crate::core::placement::summary::{JobRankings, VerdictTotals, explain_choice};
 
 /// The placement verdict of one peer for one task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct PlacementSummaryView {
 }
 
 /// Returns every peer's verdict, first for the source task and then for the sink task.
-pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
+pub fn placement_rows(placed: &JobRankings) -> Vec<PlacementView> {
     let line = |task: Task, verdict: &PeerVerdict| {
         let is_candidate = matches!(verdict.verdict, Outcome::Eligible | Outcome::Avoided);
         PlacementView {
@@ -54,9 +54,9 @@ pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
             peer: verdict.name.clone(),
             verdict: verdict.verdict.as_str().to_owned(),
             rule: (!verdict.rule.is_empty()).then(|| verdict.rule.clone()),
-            score: is_candidate.then_some(in_one(verdict.score)),
-            affinity: verdict.affinity.filter(|_| is_candidate).map(in_ones),
-            spread: verdict.spread.filter(|_| is_candidate).map(in_ones),
+            score: is_candidate.then_some(normalize_score(verdict.score)),
+            affinity: verdict.affinity.filter(|_| is_candidate).map(from_thousandths),
+            spread: verdict.spread.filter(|_| is_candidate).map(from_thousandths),
         }
     };
     let of = |task: Task, ranking: &Ranking| ranking.verdicts.iter().map(|verdict| line(task, verdict)).collect::<Vec<_>>();
@@ -65,7 +65,7 @@ pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
 
 /// Returns the verdict counts and the chosen peer for both tasks. `owner` and `source` are the peers that run them now.
 pub fn placement_summary(
-    placed: &Placed,
+    placed: &JobRankings,
     roster: &[Member],
     owner: Option<&NodeId>,
     source: Option<&NodeId>,
@@ -75,20 +75,20 @@ pub fn placement_summary(
         PlacementSummaryView {
             task: task.as_str().to_owned(),
             chosen: best.map(|(id, _)| name_of(roster, id)),
-            score: best.map(|(_, score)| in_one(*score)),
+            score: best.map(|(_, score)| normalize_score(*score)),
             running: running.map(|id| name_of(roster, id)),
-            why: why(ranking, task, roster, running),
-            totals: VerdictTotals::of(ranking),
+            why: explain_choice(ranking, task, roster, running),
+            totals: VerdictTotals::new(ranking),
         }
     };
     vec![of(Task::Source, &placed.source, source), of(Task::Sink, &placed.sink, owner)]
 }
 
-fn in_one(score: u64) -> f64 {
+fn normalize_score(score: u64) -> f64 {
     score as f64 / u64::MAX as f64
 }
 
-fn in_ones(thousandths: i32) -> f64 {
+fn from_thousandths(thousandths: i32) -> f64 {
     f64::from(thousandths) / 1000.0
 }
 
@@ -111,7 +111,7 @@ pub fn placement_text(rows: &[PlacementView], summaries: &[PlacementSummaryView]
     });
     let mut text = table(&["TASK", "PEER", "VERDICT", "SCORE", "RULE"], cells, width);
     for summary in summaries {
-        put_wrapped(&mut text, &summary.task, &summary_line(summary), width);
+        write_wrapped(&mut text, &summary.task, &summary_line(summary), width);
     }
     text
 }

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::actors::requests::target_commands::OrderError;
+use crate::actors::requests::target_commands::TargetCommandError;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_change::table_error;
 use crate::core::error_code::ErrorCode;
@@ -68,16 +68,16 @@ pub(super) fn endpoint(sink: &SinkSpec) -> String {
 
 /// Builds the error for a target that is unreachable or rejects the request. The error describes the job's resulting state, and
 /// suggests which peer to try next.
-pub(super) fn not_done(
+pub(super) fn target_error(
     job: &JobName,
     sink: &SinkSpec,
     left: &str,
     (command, flag): (&str, &str),
-    error: OrderError,
+    error: TargetCommandError,
 ) -> CommandError {
     let error = match error {
-        OrderError::Target(fault) => fault,
-        OrderError::Table(error) => return table_error(job, error),
+        TargetCommandError::Target(fault) => fault,
+        TargetCommandError::Table(error) => return table_error(job, error),
     };
     let about = if command == "submit" { "FILE" } else { &job.0 };
     let fault = Fault::new(
@@ -102,14 +102,14 @@ mod tests {
     use crate::core::placement::ranking::tests::spec;
 
     #[test]
-    fn an_order_that_did_not_reach_the_target_says_what_is_left_and_whom_to_ask() {
+    fn unreachable_target_error_explains_next_step() {
         let sink = spec("orders").sink.kind;
         let unreachable = crate::mysql::error::Error::Unreachable {
             address: "db:3306".into(),
             reason: "no route".into(),
         };
-        let error = OrderError::Target(unreachable.fault());
-        let refusal = not_done(
+        let error = TargetCommandError::Target(unreachable.fault());
+        let refusal = target_error(
             &JobName("orders".into()),
             &sink,
             "the job is held",

@@ -23,27 +23,27 @@ pub(crate) fn or_unknown(text: Option<&str>) -> String {
 }
 
 /// `None` for an empty text.
-pub(crate) fn some_text(text: &str) -> Option<String> {
+pub(crate) fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-pub(crate) fn put(text: &mut String, label: &str, words: &str) {
+pub(crate) fn write_field(text: &mut String, label: &str, words: &str) {
     let _ = writeln!(text, "{label:<LABEL_WIDTH$}{words}");
 }
 
 /// Appends text, wrapped at word boundaries, with continuation lines aligned under the first line's text.
-pub(crate) fn put_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
+pub(crate) fn write_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
     let room = usize::from(width).saturating_sub(LABEL_WIDTH).max(20);
     let mut label = label;
     for row in wrapped(words, room) {
-        put(text, std::mem::take(&mut label), &row);
+        write_field(text, std::mem::take(&mut label), &row);
     }
 }
 
 /// Adds a labelled list of names, or `none`.
-pub(crate) fn put_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
+pub(crate) fn write_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
     let list = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
-    put_wrapped(text, label, if list.is_empty() { "none" } else { &list }, width);
+    write_wrapped(text, label, if list.is_empty() { "none" } else { &list }, width);
 }
 
 /// Wraps text at word boundaries into lines of at most `room` characters, where possible. Returns at least one line.
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_cell_breaks_instead_of_leaving_the_screen() {
+    fn long_cell_wraps() {
         let rows = vec![
             vec!["a".to_owned(), "word ".repeat(40)],
             vec!["b".to_owned(), "x".repeat(200)],
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_read_as_people_say_them() {
+    fn formats_numbers_with_units() {
         let counts = [0, 950, 1_000, 12_345, 999_999, 4_560_000].map(count);
         assert_eq!(counts, ["0", "950", "1.0k", "12.3k", "1.0M", "4.6M"]);
         assert_eq!([512, 262_144, 1_572_864].map(bytes), ["512 B", "256 KiB", "1.5 MiB"]);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_as_people_say_them() {
+    fn formats_durations_with_units() {
         let read = [12, 1_250, 12_345, 185_000, 7_800_000, 273_600_000].map(duration_ms);
         assert_eq!(read, ["12 ms", "1.2 s", "12 s", "3 min 5 s", "2 h 10 min", "3 d 4 h"]);
     }

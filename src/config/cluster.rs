@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::access::{AccessConfig, SOCKET_NAME};
 use crate::config::cluster_rules as rules;
-use crate::config::document::{Found, Section, parse};
+use crate::config::document::{Located, Section, parse};
 use crate::config::fault_list::{CLUSTER, FaultList};
 use crate::config::flags::{Override, Overrides};
 use crate::config::link_limits::LinkLimits;
@@ -18,7 +18,7 @@ use crate::config::secrets::SecretStore;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
-use crate::core::size::show_size;
+use crate::core::size::format_size;
 
 /// Bounds of `limits.memory`. The minimum fits one data frame (16 MiB), and the maximum catches a mistyped unit.
 const MEMORY_BYTES: (u64, u64) = (16 << 20, 1 << 40);
@@ -131,8 +131,8 @@ fn host_name() -> String {
 }
 
 /// Wraps a value from a flag or an environment variable, which has no position in the file.
-fn typed_value(over: &Override, value: &str) -> Found<String> {
-    Found {
+fn typed_value(over: &Override, value: &str) -> Located<String> {
+    Located {
         value: value.to_owned(),
         key: over.origin.clone(),
         at: FaultList::OUTSIDE,
@@ -161,7 +161,7 @@ impl Reader<'_> {
         let class = self.label(&peer, "class", overrides.class.as_ref(), "");
         let data_dir = self
             .path(&peer, "data_dir", overrides.data_dir.as_ref())
-            .unwrap_or_else(|| self.beside_file("data".into()));
+            .unwrap_or_else(|| self.resolve_path("data".into()));
         let key_file = self.path(&cluster, "key_file", overrides.key_file.as_ref());
         let listen_peer = self.address(&listen, "peer", overrides.listen.as_ref(), "0.0.0.0:7420");
         let listen_admin = self.address(&listen, "admin", overrides.admin.as_ref(), "127.0.0.1:7421");
@@ -171,7 +171,7 @@ impl Reader<'_> {
             .then(|| self.address(&listen, "nomad", overrides.nomad.as_ref(), "127.0.0.1:4646"))
             .flatten();
         let advertise_peer = self.advertise(&advertise);
-        self.two_listeners(&listen, listen_admin, listen_http);
+        self.check_distinct_ports(&listen, listen_admin, listen_http);
         let (seeds, meta, capacity) = (self.seeds(&cluster), self.meta(&peer), self.capacity(&peer));
         let memory_bytes = limits
             .size("memory", MEMORY_BYTES, "64 MiB", &mut self.faults)
@@ -209,7 +209,7 @@ impl Reader<'_> {
     }
 
     /// Returns the override if there is one, or else the file's value, with its origin for error messages.
-    fn text(&mut self, section: &Section<'_, '_>, key: &str, over: Option<&Override>, example: &str) -> Option<Found<String>> {
+    fn text(&mut self, section: &Section<'_, '_>, key: &str, over: Option<&Override>, example: &str) -> Option<Located<String>> {
         let of_file = section.text(key, example, &mut self.faults);
         over.map(|over| typed_value(over, &over.text)).or(of_file)
     }
@@ -220,7 +220,7 @@ impl Reader<'_> {
             if rules::is_label(default) || default.is_empty() {
                 return Some(default.to_owned());
             }
-            let (key, found) = (format!("the host name as {}", section.full(key)), format!("`{default}`"));
+            let (key, found) = (format!("the host name as {}", section.full_key(key)), format!("`{default}`"));
             self.faults
                 .value_at(&key, FaultList::OUTSIDE, &found, rules::LABEL_FORM, "set a name with --name");
             return None;
@@ -241,10 +241,10 @@ impl Reader<'_> {
         }
         let path = PathBuf::from(&found.value);
         // A path in the file is relative to the file. A path from a flag or variable is relative to the working directory.
-        Some(if over.is_some() { path } else { self.beside_file(path) })
+        Some(if over.is_some() { path } else { self.resolve_path(path) })
     }
 
-    fn beside_file(&self, path: PathBuf) -> PathBuf {
+    fn resolve_path(&self, path: PathBuf) -> PathBuf {
         match self.folder {
             Some(folder) => folder.join(path),
             None => path,
@@ -274,7 +274,7 @@ impl Reader<'_> {
         address
     }
 
-    fn two_listeners(&mut self, listen: &Section<'_, '_>, admin: Option<SocketAddr>, http: Option<SocketAddr>) {
+    fn check_distinct_ports(&mut self, listen: &Section<'_, '_>, admin: Option<SocketAddr>, http: Option<SocketAddr>) {
         if admin.is_some() && admin == http && admin.is_some_and(|address| address.port() != 0) {
             let at = listen.key_at("http").or(listen.key_at("admin")).unwrap_or(FaultList::OUTSIDE);
             let (found, fix) = ("the same address as listen.admin", "http = \"127.0.0.1:7422\"");
@@ -316,7 +316,7 @@ impl Reader<'_> {
         if let Some(found) = all.values().next().filter(|_| total > rules::META_BYTES_MAX) {
             let expected = format!(
                 "at most {} in total, because the tags are sent in every gossip round",
-                show_size(rules::META_BYTES_MAX as u64)
+                format_size(rules::META_BYTES_MAX as u64)
             );
             self.faults
                 .value(found, &format!("tags of {total} bytes"), &expected, "shorten the tags");
@@ -393,7 +393,7 @@ impl Reader<'_> {
                  cluster's CA"
             );
             self.faults
-                .value_at(&section.full(there), at, &format!("no access.{missing}"), "both", &fix);
+                .value_at(&section.full_key(there), at, &format!("no access.{missing}"), "both", &fix);
         }
         AccessConfig {
             group: group.filter(|group| !group.is_empty()),

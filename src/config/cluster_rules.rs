@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gets_a_port() {
+    fn seed_gets_default_port() {
         let cases = [
             ("10.0.0.1", Some("10.0.0.1:7420")),
             ("10.0.0.1:1", Some("10.0.0.1:1")),

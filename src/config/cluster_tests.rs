@@ -20,14 +20,14 @@ fn faults(text: &str, overrides: &Overrides) -> Vec<String> {
 }
 
 #[test]
-fn the_shipped_file_is_the_defaults() {
+fn shipped_file_matches_defaults() {
     let shipped = parse_cluster(SHIPPED, None, &Overrides::default(), "host-1").unwrap_or_else(|faults| panic!("{faults}"));
     let empty = parse_cluster("", None, &Overrides::default(), "host-1").expect("is valid");
     assert_eq!(shipped, empty);
 }
 
 #[test]
-fn the_shipped_file_shows_every_option() {
+fn shipped_file_shows_every_option() {
     let shown: String = SHIPPED
         .lines()
         .map(|line| {
@@ -55,7 +55,7 @@ fn the_shipped_file_shows_every_option() {
 }
 
 #[test]
-fn an_empty_file_gives_the_defaults_of_the_contract() {
+fn empty_file_yields_documented_defaults() {
     let config = load("").expect("is valid");
     assert_eq!(
         (config.name.as_str(), config.datacenter.as_str(), config.cluster_name.as_str()),
@@ -74,7 +74,7 @@ fn an_empty_file_gives_the_defaults_of_the_contract() {
 }
 
 #[test]
-fn flags_win_over_the_file_and_lists_add_up() {
+fn flags_override_file_and_lists_merge() {
     let text = "[cluster]\nseeds = [\"a\"]\nkey_file = \"k/cluster.key\"\n[peer]\nname = \"n\"\nmeta = { rack = \"r1\", x = \"y\" }\ndata_dir = \"d\"\n";
     let overrides = Overrides {
         name: Some(Override::flag("name", "m")),
@@ -99,7 +99,7 @@ fn flags_win_over_the_file_and_lists_add_up() {
 }
 
 #[test]
-fn a_link_is_capped_at_a_rate_that_is_written() {
+fn capped_link_requires_rate() {
     let of = |limits: &str| load(&format!("[limits]\n{limits}"));
     let config = of("link_rate = \"20 MB/s\"\ncongestion = \"capped\"").unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(
@@ -113,7 +113,7 @@ fn a_link_is_capped_at_a_rate_that_is_written() {
 }
 
 #[test]
-fn all_faults_of_file_and_flags_come_together() {
+fn reports_all_file_and_flag_errors() {
     let text = "[cluster]\nname = \"\"\nseed = []\n[peer]\ncapacity = 0\nmeta = { \"a b\" = \"c\", d = 1 }\n[listen]\npeer = \"7420\"\nadmin = \"0.0.0.0:7421\"\n[limits]\nmemory = \"1 MiB\"\nlink_rate = true\n[what]\n";
     let overrides = Overrides {
         http: Some(Override::flag("http", "10.0.0.1:1")),
@@ -142,13 +142,13 @@ fn all_faults_of_file_and_flags_come_together() {
 }
 
 #[test]
-fn tags_that_would_block_gossip_are_refused() {
+fn oversized_tags_are_rejected() {
     let text = format!("[peer]\nmeta = {{ a = \"{}\" }}\n", "x".repeat(5000));
     assert!(faults(&text, &Overrides::default())[0].ends_with("tags of 5001 bytes"));
 }
 
 #[test]
-fn the_two_listeners_need_two_ports() {
+fn listeners_need_distinct_ports() {
     let found = faults(
         "[listen]\nadmin = \"127.0.0.1:5\"\nhttp = \"127.0.0.1:5\"\n",
         &Overrides::default(),
@@ -161,7 +161,7 @@ fn the_two_listeners_need_two_ports() {
 }
 
 #[test]
-fn who_may_use_a_peer_is_read_and_half_a_certificate_refused() {
+fn parses_access_and_rejects_incomplete_certificate() {
     let config = load("").expect("is valid");
     assert_eq!((config.access.group, config.access.group_role), (None, Role::Operator));
     assert_eq!((config.access.certificate, config.access.is_loopback_trusted), (None, true));
@@ -184,7 +184,7 @@ fn who_may_use_a_peer_is_read_and_half_a_certificate_refused() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn missing_file_error_names_path() {
     let error = load_cluster(Some(Path::new("/nowhere/cluster.toml")), &Overrides::default()).expect_err("is refused");
     assert_eq!(
         (error.0[0].code, error.0[0].object.as_str()),

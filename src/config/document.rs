@@ -9,7 +9,7 @@ use std::time::Duration;
 use toml::de::{DeTable, DeValue};
 
 use crate::config::fault_list::{Codes, FaultList};
-use crate::core::size::{SIZE_FORM, TIME_FORM, parse_size, parse_time, show_size, show_time};
+use crate::core::size::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
 
 /// The node of the tree that the toml crate parses.
 pub(crate) type Node<'a> = toml::Spanned<DeValue<'a>>;
@@ -27,7 +27,7 @@ pub(crate) fn parse<'a>(text: &'a str, codes: Codes) -> (DeTable<'a>, FaultList)
 
 /// A value with its key and its position in the file.
 #[derive(Clone, Debug)]
-pub(crate) struct Found<T> {
+pub(crate) struct Located<T> {
     pub value: T,
     /// Full key, `source.port`.
     pub key: String,
@@ -35,9 +35,9 @@ pub(crate) struct Found<T> {
     pub at: usize,
 }
 
-impl<T> Found<T> {
-    pub(crate) fn place(&self) -> Found<()> {
-        Found {
+impl<T> Located<T> {
+    pub(crate) fn location(&self) -> Located<()> {
+        Located {
             value: (),
             key: self.key.clone(),
             at: self.at,
@@ -46,7 +46,7 @@ impl<T> Found<T> {
 }
 
 /// Returns the value that `choices` maps `word` to.
-pub(crate) fn meaning<T: Copy>(word: &str, choices: &[(&str, T)]) -> Option<T> {
+pub(crate) fn lookup_choice<T: Copy>(word: &str, choices: &[(&str, T)]) -> Option<T> {
     choices.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
 }
 
@@ -66,7 +66,7 @@ impl<'t, 'a> Section<'t, 'a> {
         let section = Self { path, at, table };
         for (key, _) in section.table.into_iter().flat_map(DeTable::iter) {
             if !known.contains(&key.get_ref().as_ref()) {
-                faults.unknown(&section.full(key.get_ref()), key.span().start, known);
+                faults.unknown(&section.full_key(key.get_ref()), key.span().start, known);
             }
         }
         section
@@ -74,16 +74,16 @@ impl<'t, 'a> Section<'t, 'a> {
 
     /// Opens a subtable. A missing table is treated as empty.
     pub(crate) fn section(&self, key: &str, known: &[&str], faults: &mut FaultList) -> Self {
-        let path = self.full(key);
+        let path = self.full_key(key);
         match self.node(key) {
             None => Self::open(path, None, None, known, faults),
-            Some(node) => Self::of(path, node, known, faults),
+            Some(node) => Self::new(path, node, known, faults),
         }
     }
 
     /// Opens each table of an array of tables.
     pub(crate) fn sections(&self, key: &str, known: &[&str], faults: &mut FaultList) -> Vec<Self> {
-        let path = self.full(key);
+        let path = self.full_key(key);
         let Some(node) = self.node(key) else { return Vec::new() };
         let Some(items) = node.get_ref().as_array() else {
             faults.wrong_type(
@@ -94,14 +94,14 @@ impl<'t, 'a> Section<'t, 'a> {
             );
             return Vec::new();
         };
-        let open = |(at, item): (usize, &'t Node<'a>)| Self::of(format!("{path}[{}]", at + 1), item, known, faults);
+        let open = |(at, item): (usize, &'t Node<'a>)| Self::new(format!("{path}[{}]", at + 1), item, known, faults);
         items.iter().enumerate().map(open).collect()
     }
 
     /// Opens each subtable of a table with user-defined keys, and returns it with its name and position.
-    pub(crate) fn named_sections(&self, key: &str, known: &[&str], faults: &mut FaultList) -> Vec<(Found<String>, Self)> {
+    pub(crate) fn named_sections(&self, key: &str, known: &[&str], faults: &mut FaultList) -> Vec<(Located<String>, Self)> {
         let Some(node) = self.node(key) else { return Vec::new() };
-        let path = self.full(key);
+        let path = self.full_key(key);
         let fix = format!("[{path}.NAME]");
         let expected = format!("a table for each name, `{fix}`");
         let Some(tables) = node.get_ref().as_table() else {
@@ -115,7 +115,7 @@ impl<'t, 'a> Section<'t, 'a> {
             match item.get_ref().as_table() {
                 Some(table) => {
                     let section = Self::open(key.clone(), Some(at), Some(table), known, faults);
-                    sections.push((Found { value, key, at }, section));
+                    sections.push((Located { value, key, at }, section));
                 }
                 None => faults.wrong_type(&key, item, &expected, &fix),
             }
@@ -124,7 +124,7 @@ impl<'t, 'a> Section<'t, 'a> {
     }
 
     /// Opens a node that must be a table.
-    pub(crate) fn of(path: String, node: &'t Node<'a>, known: &[&str], faults: &mut FaultList) -> Self {
+    pub(crate) fn new(path: String, node: &'t Node<'a>, known: &[&str], faults: &mut FaultList) -> Self {
         let table = node.get_ref().as_table();
         if table.is_none() {
             faults.wrong_type(&path, node, "a table", &format!("[{path}]"));
@@ -136,11 +136,11 @@ impl<'t, 'a> Section<'t, 'a> {
         self.at.is_some()
     }
 
-    pub(crate) fn place(&self) -> (String, Option<usize>) {
+    pub(crate) fn location(&self) -> (String, Option<usize>) {
         (self.path.clone(), self.at)
     }
 
-    pub(crate) fn full(&self, key: &str) -> String {
+    pub(crate) fn full_key(&self, key: &str) -> String {
         if self.path.is_empty() {
             key.to_owned()
         } else {
@@ -158,27 +158,27 @@ impl<'t, 'a> Section<'t, 'a> {
     }
 
     /// Reads a string. `example` is a valid value to show in errors.
-    pub(crate) fn text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Found<String>> {
+    pub(crate) fn text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Located<String>> {
         let node = self.node(key)?;
         match node.get_ref().as_str() {
             Some(text) => Some(self.found(key, node, text.to_owned())),
             None => {
-                faults.wrong_type(&self.full(key), node, "a string", &format!("{key} = \"{example}\""));
+                faults.wrong_type(&self.full_key(key), node, "a string", &format!("{key} = \"{example}\""));
                 None
             }
         }
     }
 
     /// Reads an optional string, which must not be empty.
-    pub(crate) fn filled_text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Found<String>> {
+    pub(crate) fn non_empty_text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Located<String>> {
         self.node(key)?;
         self.required_text(key, example, faults)
     }
 
     /// Reads a required string, which must not be empty.
-    pub(crate) fn required_text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Found<String>> {
+    pub(crate) fn required_text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Located<String>> {
         if self.node(key).is_none() {
-            faults.missing(&self.full(key), self.at, "a string", &format!("{key} = \"{example}\""));
+            faults.missing(&self.full_key(key), self.at, "a string", &format!("{key} = \"{example}\""));
             return None;
         }
         let found = self.text(key, example, faults)?;
@@ -194,12 +194,12 @@ impl<'t, 'a> Section<'t, 'a> {
         Some(found)
     }
 
-    pub(crate) fn number(&self, key: &str, bounds: (u64, u64), example: u64, faults: &mut FaultList) -> Option<Found<u64>> {
+    pub(crate) fn number(&self, key: &str, bounds: (u64, u64), example: u64, faults: &mut FaultList) -> Option<Located<u64>> {
         let node = self.node(key)?;
         let fix = format!("{key} = {example}");
         let expected = format!("a whole number from {} to {}", bounds.0, bounds.1);
         let Some(number) = node.get_ref().as_integer() else {
-            faults.wrong_type(&self.full(key), node, &expected, &fix);
+            faults.wrong_type(&self.full_key(key), node, &expected, &fix);
             return None;
         };
         match i128::from_str_radix(number.as_str(), number.radix())
@@ -222,14 +222,14 @@ impl<'t, 'a> Section<'t, 'a> {
         expected: &str,
         example: &str,
         faults: &mut FaultList,
-    ) -> Option<Found<T>> {
+    ) -> Option<Located<T>> {
         let node = self.node(key)?;
         let fix = format!("{key} = \"{example}\"");
         let text = match node.get_ref() {
             DeValue::String(text) => text.to_string(),
             DeValue::Integer(number) => number.to_string(),
             _ => {
-                faults.wrong_type(&self.full(key), node, expected, &fix);
+                faults.wrong_type(&self.full_key(key), node, expected, &fix);
                 return None;
             }
         };
@@ -247,20 +247,20 @@ impl<'t, 'a> Section<'t, 'a> {
         bounds: (Duration, Duration),
         example: &str,
         faults: &mut FaultList,
-    ) -> Option<Found<Duration>> {
-        let expected = format!("{TIME_FORM}, from {} to {}", show_time(bounds.0), show_time(bounds.1));
+    ) -> Option<Located<Duration>> {
+        let expected = format!("{TIME_FORM}, from {} to {}", format_time(bounds.0), format_time(bounds.1));
         let parse = |text: &str| parse_time(text).filter(|time| (bounds.0..=bounds.1).contains(time));
         self.unit(key, parse, &expected, example, faults)
     }
 
     /// Reads a size in bytes within `bounds`.
     pub(crate) fn size(&self, key: &str, bounds: (u64, u64), example: &str, faults: &mut FaultList) -> Option<u64> {
-        let expected = format!("{SIZE_FORM}, from {} to {}", show_size(bounds.0), show_size(bounds.1));
+        let expected = format!("{SIZE_FORM}, from {} to {}", format_size(bounds.0), format_size(bounds.1));
         let parse = |text: &str| parse_size(text).filter(|bytes| (bounds.0..=bounds.1).contains(bytes));
         self.unit(key, parse, &expected, example, faults).map(|found| found.value)
     }
 
-    pub(crate) fn word(&self, key: &str, words: &[&str], faults: &mut FaultList) -> Option<Found<String>> {
+    pub(crate) fn word(&self, key: &str, words: &[&str], faults: &mut FaultList) -> Option<Located<String>> {
         let found = self.text(key, words[0], faults)?;
         if words.contains(&found.value.as_str()) {
             return Some(found);
@@ -273,26 +273,26 @@ impl<'t, 'a> Section<'t, 'a> {
     /// Reads a keyword, and returns the value that `choices` maps it to.
     pub(crate) fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> Option<T> {
         let found = self.word(key, &Vec::from_iter(choices.iter().map(|(word, _)| *word)), faults)?;
-        meaning(&found.value, choices)
+        lookup_choice(&found.value, choices)
     }
 
-    pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Found<bool>> {
+    pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Located<bool>> {
         let node = self.node(key)?;
         match node.get_ref().as_bool() {
             Some(value) => Some(self.found(key, node, value)),
             None => {
-                faults.wrong_type(&self.full(key), node, "true or false", &format!("{key} = true"));
+                faults.wrong_type(&self.full_key(key), node, "true or false", &format!("{key} = true"));
                 None
             }
         }
     }
 
     /// Reads a list of strings, and reports each element of another type.
-    pub(crate) fn texts(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Vec<Found<String>>> {
+    pub(crate) fn texts(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Vec<Located<String>>> {
         let node = self.node(key)?;
         let fix = format!("{key} = [\"{example}\"]");
         let Some(items) = node.get_ref().as_array() else {
-            faults.wrong_type(&self.full(key), node, "an array of strings", &fix);
+            faults.wrong_type(&self.full_key(key), node, "an array of strings", &fix);
             return None;
         };
         let mut texts = Vec::new();
@@ -300,17 +300,17 @@ impl<'t, 'a> Section<'t, 'a> {
             let name = format!("{key}[{}]", at + 1);
             match item.get_ref().as_str() {
                 Some(text) => texts.push(self.found(&name, item, text.to_owned())),
-                None => faults.wrong_type(&self.full(&name), item, "a string", &fix),
+                None => faults.wrong_type(&self.full_key(&name), item, "a string", &fix),
             }
         }
         Some(texts)
     }
 
-    pub(crate) fn text_map(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<BTreeMap<String, Found<String>>> {
+    pub(crate) fn text_map(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<BTreeMap<String, Located<String>>> {
         let node = self.node(key)?;
         let fix = format!("{key} = {example}");
         let Some(table) = node.get_ref().as_table() else {
-            faults.wrong_type(&self.full(key), node, "a table of strings", &fix);
+            faults.wrong_type(&self.full_key(key), node, "a table of strings", &fix);
             return None;
         };
         let mut map = BTreeMap::new();
@@ -318,17 +318,17 @@ impl<'t, 'a> Section<'t, 'a> {
             let full = format!("{key}.{}", name.get_ref());
             match item.get_ref().as_str() {
                 Some(text) => drop(map.insert(name.get_ref().to_string(), self.found(&full, item, text.to_owned()))),
-                None => faults.wrong_type(&self.full(&full), item, "a string", &fix),
+                None => faults.wrong_type(&self.full_key(&full), item, "a string", &fix),
             }
         }
         Some(map)
     }
 
     /// Wraps `value` with the key and the position of `node`.
-    pub(crate) fn found<T>(&self, key: &str, node: &Node<'_>, value: T) -> Found<T> {
-        Found {
+    pub(crate) fn found<T>(&self, key: &str, node: &Node<'_>, value: T) -> Located<T> {
+        Located {
             value,
-            key: self.full(key),
+            key: self.full_key(key),
             at: node.span().start,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::document::{Found, Node};
+use crate::config::document::{Located, Node};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
@@ -68,7 +68,7 @@ impl FaultList {
         }
     }
 
-    pub(crate) fn cite(&mut self, origins: Vec<usize>) {
+    pub(crate) fn set_origins(&mut self, origins: Vec<usize>) {
         self.origins = origins;
     }
 
@@ -105,12 +105,12 @@ impl FaultList {
     }
 
     /// Reports an invalid value.
-    pub(crate) fn value<T>(&mut self, place: &Found<T>, found: &str, expected: &str, fix: &str) {
+    pub(crate) fn value<T>(&mut self, place: &Located<T>, found: &str, expected: &str, fix: &str) {
         self.value_at(&place.key, place.at, found, expected, fix);
     }
 
     /// Like [`Self::value`], and quotes the string as the value that was found.
-    pub(crate) fn wrong_text(&mut self, text: &Found<String>, expected: &str, fix: &str) {
+    pub(crate) fn wrong_text(&mut self, text: &Located<String>, expected: &str, fix: &str) {
         self.value(text, &format!("`{}`", text.value), expected, fix);
     }
 
@@ -135,7 +135,7 @@ impl FaultList {
     }
 
     /// Adds a fault that another module created, at the position `at`.
-    pub(crate) fn elsewhere(&mut self, at: usize, key: &str, mut fault: Fault) {
+    pub(crate) fn add_external(&mut self, at: usize, key: &str, mut fault: Fault) {
         fault.object = format!("{}: {}", self.object(key, at), fault.object);
         self.add(at, fault);
     }

@@ -1,6 +1,6 @@
 //! Overrides of cluster.toml from flags and PEER_* variables.
 //!
-//! The command line builds one `Overrides` from its flags, and `from_env` builds another from the environment. `over` merges
+//! The command line builds one `Overrides` from its flags, and `from_env` builds another from the environment. `with_fallback` merges
 //! them, and flags take precedence. `config::cluster` validates the values like those from the file.
 
 /// Values that override the file; `None` keeps the file's value. Lists are appended to the file's lists.
@@ -77,7 +77,7 @@ impl Overrides {
 
     /// Merges two sets of overrides. Values in `self` take precedence, and lists are concatenated with `lower` first.
     #[must_use]
-    pub fn over(self, lower: Self) -> Self {
+    pub fn with_fallback(self, lower: Self) -> Self {
         Self {
             name: self.name.or(lower.name),
             datacenter: self.datacenter.or(lower.datacenter),
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_wins_over_a_variable_and_lists_add_up() {
+    fn flags_override_environment_and_lists_merge() {
         let env = Overrides::from_env(|name| match name {
             "PEER_NAME" => Some("from-env".into()),
             "PEER_CLASS" => Some("big".into()),
@@ -113,7 +113,7 @@ mod tests {
             seeds: vec![Override::flag("seed", "c:3")],
             ..Overrides::default()
         };
-        let both = flags.over(env);
+        let both = flags.with_fallback(env);
         assert_eq!(
             both.name.map(|o| (o.origin, o.text)),
             Some(("--name".into(), "from-flag".into()))

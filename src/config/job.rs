@@ -25,7 +25,7 @@ use crate::core::job::spec::StartPoint;
 use crate::core::job::spec::ThreadLimit;
 use crate::core::job::spec::address as address_text;
 use crate::core::job::spec::{
-    ApplySpec, Compression, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec, SourceSpec,
+    ApplySpec, Compression, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SourceSpec,
 };
 use crate::core::placement::reach;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
@@ -46,7 +46,7 @@ pub(crate) const CONNECTIONS: (u64, u64) = (1, 64);
 const THREADS_RUNNING: (u64, u64) = (0, 100_000);
 /// Bounds of `source.snapshot.parallel`. The upper bound is an estimate, based on the source task buffering up to 12 MiB for each
 /// table that it reads.
-const SNAPSHOT_PARALLEL: (u64, u64) = (1, 16);
+const COPY_PARALLEL: (u64, u64) = (1, 16);
 /// Bounds of `source.snapshot.chunk_rows`. A chunk also has a size limit in bytes, regardless of this setting.
 const CHUNK_ROWS: (u64, u64) = (0, 1_000_000);
 /// Bounds of `source.relay`. At the maximum, the relay log has about 16,000 files.
@@ -87,7 +87,7 @@ pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>) -> Result<Job
         return faults.finish(None);
     }
     let (table, mut faults) = parse(text, JOB);
-    faults.cite(origins);
+    faults.set_origins(origins);
     let root = Section::root(&table, &ROOT_KEYS, &mut faults);
     let spec = job(&root, &mut faults);
     faults.finish(spec)
@@ -118,7 +118,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     }
     let mysql = sink.as_ref().and_then(|sink| sink.as_mysql());
     let meta_schema = sink.as_ref().map_or(META_SCHEMA_DEFAULT, |sink| sink.meta_schema());
-    let (tables, selection) = job_tables::choice(root, meta_schema, skip, faults);
+    let (tables, selection) = job_tables::table_selection(root, meta_schema, skip, faults);
     let link = link(root, faults);
     let has_loop_guard = mysql.is_some_and(|sink| sink.has_loop_guard);
     // In two-way replication, compare whole row images by default: the key alone does not reveal a concurrent change to the row.
@@ -127,7 +127,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let reschedule = job_policy::reschedule(root, faults);
     let verify = job_verify::verify(root, faults);
     if let (Some(source), Some(sink)) = (&source, mysql) {
-        not_into_itself(root, source, sink, faults);
+        reject_same_server(root, source, sink, faults);
     }
     let spec = JobSpec {
         name: name?,
@@ -146,16 +146,16 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
         verify,
         imported: None,
     };
-    reaches_its_own(root, &spec, faults);
-    fits_its_target(root, &spec, skips_ddl, faults);
-    if let Some(fault) = pair::own_fault(&spec) {
-        faults.elsewhere(root.key_at("sink").unwrap_or_default(), "sink", fault);
+    check_reach_rules(root, &spec, faults);
+    check_sink_support(root, &spec, skips_ddl, faults);
+    if let Some(fault) = pair::validate(&spec) {
+        faults.add_external(root.key_at("sink").unwrap_or_default(), "sink", fault);
     }
     Some(spec)
 }
 
 /// Refuses settings outside of `[sink]` that require a MySQL target, if the job has a different kind of target.
-fn fits_its_target(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultList) {
+fn check_sink_support(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultList) {
     let settings = [
         ("verify", "[verify]", spec.verify.is_some()),
         ("apply", "check = \"image\"", spec.apply.check == RowCheck::Image),
@@ -163,16 +163,16 @@ fn fits_its_target(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faul
     ];
     for (key, what, is_used) in settings {
         if is_used && let Err(fault) = spec.require_mysql(what) {
-            faults.elsewhere(root.key_at(key).unwrap_or_default(), key, fault);
+            faults.add_external(root.key_at(key).unwrap_or_default(), key, fault);
         }
     }
 }
 
 /// Refuses an `attr.reach` placement rule for a database that the job does not use.
 /// Peers never probe such a database, so the job would wait forever.
-fn reaches_its_own(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultList) {
-    if let Some(foreign) = reach::foreign(spec) {
-        let own = reach::own(spec);
+fn check_reach_rules(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultList) {
+    if let Some(foreign) = reach::unknown_address(spec) {
+        let own = reach::job_addresses(spec);
         let at = root.key_at("sink").unwrap_or_default();
         let expected = format!("the address of a database of this job: {}", own.join(" or "));
         let fix = format!("attribute = \"${{attr.reach.{}}}\"", address_text(spec.sink.endpoint()));
@@ -196,7 +196,7 @@ fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> 
     let addresses = addresses(&section, faults);
     let endpoint = database(&section, &["mysql"], addresses.first(), faults);
     let start = start(&section, faults);
-    let snapshot = snapshot(&section, faults);
+    let snapshot = copy_spec(&section, faults);
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
     let relay_bytes = section.size("relay", RELAY_BYTES, "10 GiB", faults);
@@ -222,12 +222,12 @@ fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> 
     })
 }
 
-fn snapshot(source: &Section<'_, '_>, faults: &mut FaultList) -> SnapshotSpec {
+fn copy_spec(source: &Section<'_, '_>, faults: &mut FaultList) -> CopySpec {
     let section = source.section("snapshot", &["parallel", "chunk_rows", "max_threads_running"], faults);
-    let default = SnapshotSpec::default();
-    let parallel = section.number("parallel", SNAPSHOT_PARALLEL, default.parallel, faults);
+    let default = CopySpec::default();
+    let parallel = section.number("parallel", COPY_PARALLEL, default.parallel, faults);
     let chunk_rows = section.number("chunk_rows", CHUNK_ROWS, default.chunk_rows, faults);
-    SnapshotSpec {
+    CopySpec {
         parallel: parallel.map_or(default.parallel, |found| found.value),
         chunk_rows: chunk_rows.map_or(default.chunk_rows, |found| found.value),
         max_threads_running: thread_limit(&section, faults),
@@ -264,10 +264,10 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
         .choice("on_conflict", &OnConflict::WORDS, faults)
         .unwrap_or(OnConflict::Pause);
     let reverse_job = section
-        .filled_text("reverse_job", "to-shanghai", faults)
+        .non_empty_text("reverse_job", "to-shanghai", faults)
         .map(|found| JobName(found.value));
     let newest_column = section
-        .filled_text("newest_column", "updated_at", faults)
+        .non_empty_text("newest_column", "updated_at", faults)
         .map(|found| found.value);
     let meta_schema = match section.text("meta_schema", "peer_meta", faults) {
         None => META_SCHEMA_DEFAULT.to_owned(),
@@ -355,7 +355,7 @@ fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) 
 
 /// Refuses a job whose source and target are the same server, even with renamed tables: the job's rows and progress would
 /// reappear in the binlog that it reads.
-fn not_into_itself(root: &Section<'_, '_>, source: &SourceSpec, sink: &MysqlSink, faults: &mut FaultList) {
+fn reject_same_server(root: &Section<'_, '_>, source: &SourceSpec, sink: &MysqlSink, faults: &mut FaultList) {
     let is_same = source
         .servers()
         .iter()

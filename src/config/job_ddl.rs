@@ -3,7 +3,7 @@
 //! Called by `config::job`. A table rename cannot be skipped, because later rows would then have no well-defined target table.
 //! Schema changes can also be skipped by listing them in `[filter] skip`.
 
-use crate::config::document::{Found, Section, meaning};
+use crate::config::document::{Located, Section, lookup_choice};
 use crate::config::fault_list::FaultList;
 use crate::core::ddl::policy::{DdlAction, DdlPolicy};
 use crate::core::stream::schema_change::DdlKind;
@@ -35,7 +35,7 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
             faults.value(&found, &format!("a policy for `{word}`"), &format!("one of {words}"), EXAMPLE);
             continue;
         };
-        match meaning(&found.value, &ACTIONS) {
+        match lookup_choice(&found.value, &ACTIONS) {
             None if kind.can_be_skipped() => faults.wrong_text(&found, "one of apply, pause, skip", &fix),
             None => faults.wrong_text(&found, "one of apply, pause", &fix),
             Some(DdlAction::Skip) if !kind.can_be_skipped() => refuse_skip(&found, faults),
@@ -46,7 +46,7 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
 }
 
 /// Adds the DDL kinds listed in `filter.skip` to the policy. They are equivalent to `skip` in `on_ddl`.
-pub(crate) fn skip(policy: &mut DdlPolicy, kinds: Vec<(DdlKind, Found<String>)>, faults: &mut FaultList) {
+pub(crate) fn skip(policy: &mut DdlPolicy, kinds: Vec<(DdlKind, Located<String>)>, faults: &mut FaultList) {
     for (kind, found) in kinds {
         let said = policy.kinds.get(&kind).copied();
         if !kind.can_be_skipped() {
@@ -63,7 +63,7 @@ pub(crate) fn skip(policy: &mut DdlPolicy, kinds: Vec<(DdlKind, Found<String>)>,
     }
 }
 
-fn refuse_skip(found: &Found<String>, faults: &mut FaultList) {
+fn refuse_skip(found: &Located<String>, faults: &mut FaultList) {
     faults.value(
         found,
         "`skip` for a schema change that moves rows to another table",
@@ -81,7 +81,7 @@ mod tests {
     const JOB: &str = "name = \"n\"\n[source]\nhost = \"s\"\nuser = \"u\"\n[sink]\nhost = \"t\"\nuser = \"u\"\n";
 
     #[test]
-    fn skipped_kinds_are_written_in_the_filter_too() {
+    fn filter_skip_accepts_ddl_kinds() {
         let text = format!("{JOB}[filter]\nskip = [\"dml.delete\", \"ddl.drop-table\", \"ddl.alter-table\"]\n");
         let job = parse_job(&text).unwrap_or_else(|faults| panic!("{faults}"));
         for (kind, action) in [
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_skipped_or_has_two_policies_is_refused() {
+    fn unskippable_or_conflicting_kinds_are_rejected() {
         for (policy, skip, word) in [
             ("", "ddl.rename-table", "another table"),
             ("", "ddl.frobnicate", "ddl.drop-table, ddl.truncate"),

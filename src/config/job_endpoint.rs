@@ -4,12 +4,12 @@
 
 use toml::de::DeValue;
 
-use crate::config::document::{Section, meaning};
+use crate::config::document::{Section, lookup_choice};
 use crate::config::fault_list::FaultList;
 use crate::config::secrets;
 use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint, TlsMode};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::wall_time;
 
@@ -169,7 +169,7 @@ pub(crate) fn password(section: &Section<'_, '_>, faults: &mut FaultList) -> Opt
     match node.get_ref() {
         DeValue::String(text) => Some(Secret::Text(text.to_string())),
         DeValue::Table(_) => {
-            let table = Section::of(section.full("password"), node, &["secret"], faults);
+            let table = Section::new(section.full_key("password"), node, &["secret"], faults);
             let name = table.required_text("secret", "orders-src", faults)?;
             if secrets::is_name(&name.value) {
                 return Some(Secret::Named(name.value));
@@ -178,7 +178,7 @@ pub(crate) fn password(section: &Section<'_, '_>, faults: &mut FaultList) -> Opt
             None
         }
         _ => {
-            faults.wrong_type(&section.full("password"), node, EXPECTED, FIX);
+            faults.wrong_type(&section.full_key("password"), node, EXPECTED, FIX);
             None
         }
     }
@@ -193,7 +193,7 @@ struct Tls {
 
 fn tls(section: &Section<'_, '_>, faults: &mut FaultList) -> Tls {
     let found = section.word("tls", &TLS_MODES.map(|(word, _)| word), faults);
-    let mode = found.as_ref().and_then(|found| meaning(&found.value, &TLS_MODES));
+    let mode = found.as_ref().and_then(|found| lookup_choice(&found.value, &TLS_MODES));
     let mut mode = mode.unwrap_or_default();
     let ca = section.text("ca", CA_EXAMPLE, faults);
     let verifies = matches!(mode, TlsMode::VerifyCa | TlsMode::VerifyIdentity);
@@ -256,7 +256,7 @@ pub(crate) fn start(section: &Section<'_, '_>, faults: &mut FaultList) -> StartP
         return StartPoint::Snapshot;
     };
     if node.get_ref().as_table().is_some() {
-        let table = Section::of(section.full("start"), node, &["gtid", "file", "position", "time"], faults);
+        let table = Section::new(section.full_key("start"), node, &["gtid", "file", "position", "time"], faults);
         return start_table(&table, node.span().start, faults).unwrap_or(StartPoint::Snapshot);
     }
     match section.word("start", &WORDS, faults) {
@@ -270,7 +270,7 @@ pub(crate) fn start(section: &Section<'_, '_>, faults: &mut FaultList) -> StartP
 fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Option<StartPoint> {
     const FIX: &str = "start = \"snapshot\"";
     let gtid = table.text("gtid", "3E11FA47-71CA-11E1-9E33-C80AA9429562:1-140", faults);
-    let file = table.filled_text("file", "binlog.000003", faults);
+    let file = table.non_empty_text("file", "binlog.000003", faults);
     let position = table.number("position", (4, u64::MAX), 157, faults);
     match (gtid, file, position, table.text("time", "2026-12-01T08:00:00Z", faults)) {
         (None, None, None, Some(time)) => {
@@ -284,7 +284,7 @@ fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Op
             }
             seconds.map(StartPoint::Time)
         }
-        (Some(gtid), None, None, None) => match GtidSet::parse(&gtid.value) {
+        (Some(gtid), None, None, None) => match TransactionSet::parse(&gtid.value) {
             Ok(set) => Some(StartPoint::Gtid(set)),
             Err(error) => {
                 faults.value(&gtid, &format!("`{}`: {error}", gtid.value), "a GTID set", FIX);
@@ -297,7 +297,13 @@ fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Op
         })),
         _ => {
             let expected = "{ gtid = … }, { file = …, position = … } or { time = … }";
-            faults.value_at(&table.place().0, at, "incomplete or conflicting start options", expected, FIX);
+            faults.value_at(
+                &table.location().0,
+                at,
+                "incomplete or conflicting start options",
+                expected,
+                FIX,
+            );
             None
         }
     }

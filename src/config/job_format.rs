@@ -200,12 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_that_says_nothing_gets_the_defaults_under_the_name_of_its_job() {
+    fn defaults_use_job_name_as_topic_prefix() {
         assert_eq!(read(""), Ok(RecordSpec::new("orders")));
     }
 
     #[test]
-    fn every_option_is_stored_as_it_was_written() {
+    fn all_options_are_preserved() {
         let texts = [
             "topic = '{prefix}-{table}'\npartition = 'table'\noversized = 'truncate'\n\
              key_columns = { 's.t' = ['b', 'a'] }\npartition_columns = { 's.u' = ['c'] }",
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_format_options_are_rejected() {
         for (text, expected) in [
             ("format = 'avro'", "one of debezium-json, canal-json, maxwell-json"),
             ("topic = '{database}'", "any of {prefix}"),

@@ -70,7 +70,7 @@ pub(crate) fn sink(root: &Section<'_, '_>, job: &str, faults: &mut FaultList) ->
     if section.node("brokers").is_none() {
         faults.missing(
             "sink.brokers",
-            section.place().1,
+            section.location().1,
             "a list of HOST:PORT",
             "brokers = [\"kafka1:9092\"]",
         );
@@ -167,7 +167,7 @@ fn topics(sink: &Section<'_, '_>, faults: &mut FaultList) -> TopicSettings {
 
 /// Reads a name that is valid in a Kafka topic. Kafka reserves names that begin with two underscores.
 fn name(section: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Option<String> {
-    let found = section.filled_text(key, "team.peer", faults)?;
+    let found = section.non_empty_text(key, "team.peer", faults)?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if found.value.len() > NAME_BYTES_MAX || found.value.starts_with("__") || !found.value.chars().all(is_allowed) {
         let expected = format!("at most {NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`, not beginning with `__`");

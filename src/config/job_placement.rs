@@ -8,7 +8,7 @@ use toml::de::DeValue;
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
 use crate::core::job::spec::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
-use crate::core::placement::constraint::{CONSTRAINTS_MAX, check, check_graded, check_name};
+use crate::core::placement::constraint::{CONSTRAINTS_MAX, check, check_affinity, check_name};
 
 /// Operators that have a short form, in which the operator is the key and its operand is the value: `version = ">= 1"`.
 const SHORT_FORMS: [&str; 10] = [
@@ -28,7 +28,7 @@ const WEIGHT: i32 = 50;
 
 /// Reads the constraints of one level, and reports each invalid constraint.
 pub(crate) fn constraints(section: &Section<'_, '_>, faults: &mut FaultList) -> Vec<Constraint> {
-    let blocks = few(
+    let blocks = limited_blocks(
         section,
         "constraint",
         section.sections("constraint", &keys(&[]), faults),
@@ -36,7 +36,9 @@ pub(crate) fn constraints(section: &Section<'_, '_>, faults: &mut FaultList) -> 
     );
     let mut list = Vec::new();
     for block in &blocks {
-        let Some(constraint) = test(block, faults) else { continue };
+        let Some(constraint) = condition(block, faults) else {
+            continue;
+        };
         note(block, check(&constraint), faults);
         list.push(constraint);
     }
@@ -46,14 +48,14 @@ pub(crate) fn constraints(section: &Section<'_, '_>, faults: &mut FaultList) -> 
 pub(crate) fn preferences(section: &Section<'_, '_>, faults: &mut FaultList) -> Preferences {
     let mut wishes = Preferences::default();
     let affinities = section.sections("affinity", &keys(&["weight"]), faults);
-    for block in few(section, "affinity", affinities, faults) {
+    for block in limited_blocks(section, "affinity", affinities, faults) {
         let weight = affinity_weight(&block, faults);
-        let Some(test) = test(&block, faults) else { continue };
-        note(&block, check_graded(&test), faults);
+        let Some(test) = condition(&block, faults) else { continue };
+        note(&block, check_affinity(&test), faults);
         wishes.affinities.push(Affinity { test, weight });
     }
     let spreads = section.sections("spread", &["attribute", "weight", "target"], faults);
-    for block in few(section, "spread", spreads, faults) {
+    for block in limited_blocks(section, "spread", spreads, faults) {
         wishes.spreads.extend(spread(&block, faults));
     }
     wishes
@@ -61,7 +63,7 @@ pub(crate) fn preferences(section: &Section<'_, '_>, faults: &mut FaultList) -> 
 
 /// Enforces the limit on the number of blocks under `key`. If there are too many, it reports a fault and returns no blocks, so
 /// that no time is spent compiling their regular expressions.
-fn few<'t, 'a>(
+fn limited_blocks<'t, 'a>(
     section: &Section<'t, 'a>,
     key: &str,
     blocks: Vec<Section<'t, 'a>>,
@@ -73,7 +75,7 @@ fn few<'t, 'a>(
     let at = section.key_at(key).unwrap_or_default();
     let (found, expected) = (blocks.len().to_string(), format!("at most {CONSTRAINTS_MAX} of them"));
     let fix = "combine several values in one constraint with `regexp` or `set_contains_any`";
-    faults.value_at(&section.full(key), at, &found, &expected, fix);
+    faults.value_at(&section.full_key(key), at, &found, &expected, fix);
     Vec::new()
 }
 
@@ -87,31 +89,31 @@ fn keys(more: &[&'static str]) -> Vec<&'static str> {
 }
 
 fn note(block: &Section<'_, '_>, found: Vec<crate::core::fault::Fault>, faults: &mut FaultList) {
-    let (key, at) = block.place();
+    let (key, at) = block.location();
     for fault in found {
-        faults.elsewhere(at.unwrap_or_default(), &key, fault);
+        faults.add_external(at.unwrap_or_default(), &key, fault);
     }
 }
 
 /// Reads the condition of a constraint or affinity, in short or long form; `None` if it is invalid.
-fn test(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constraint> {
+fn condition(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constraint> {
     let short: Vec<&'static str> = SHORT_FORMS.into_iter().filter(|key| block.node(key).is_some()).collect();
     match short[..] {
         [] => long_form(block, faults),
         [key] => short_form(block, key, faults),
         [first, second, ..] => {
             let found = format!("`{second}` together with `{first}`");
-            crowded(block, second, &found, faults);
+            duplicate_operator(block, second, &found, faults);
             None
         }
     }
 }
 
 /// Reports a block that has two operators.
-fn crowded(block: &Section<'_, '_>, key: &str, found: &str, faults: &mut FaultList) {
+fn duplicate_operator(block: &Section<'_, '_>, key: &str, found: &str, faults: &mut FaultList) {
     let at = block.key_at(key).unwrap_or_default();
     faults.value_at(
-        &block.full(key),
+        &block.full_key(key),
         at,
         found,
         "one operator in each block",
@@ -137,16 +139,16 @@ fn short_form(block: &Section<'_, '_>, key: &'static str, faults: &mut FaultList
     let takes_value = key == "distinct_property";
     for crowd in ["operator", "value"].into_iter().filter(|word| block.node(word).is_some()) {
         if !(takes_value && crowd == "value") {
-            crowded(block, crowd, &format!("`{crowd}` together with `{key}`"), faults);
+            duplicate_operator(block, crowd, &format!("`{crowd}` together with `{key}`"), faults);
         }
     }
     let (attribute, value) = match key {
-        "is_set" | "is_not_set" => (attribute(block, key, faults), switched_on(block, key, faults)),
+        "is_set" | "is_not_set" => (attribute(block, key, faults), boolean_operator(block, key, faults)),
         "distinct_hosts" => (attribute(block, key, faults), value(block, key, faults)),
         "distinct_property" => {
             let name = block.required_text(key, "${meta.rack}", faults).map(|found| found.value);
             if block.node("attribute").is_some() {
-                crowded(block, "attribute", "`attribute` together with `distinct_property`", faults);
+                duplicate_operator(block, "attribute", "`attribute` together with `distinct_property`", faults);
             }
             (name, value(block, "value", faults))
         }
@@ -169,7 +171,7 @@ fn attribute(block: &Section<'_, '_>, operator: &str, faults: &mut FaultList) ->
 }
 
 /// Reads a boolean operator such as `is_set = true`. `false` is refused, because the negation is a separate operator.
-fn switched_on(block: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Option<String> {
+fn boolean_operator(block: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Option<String> {
     let found = block.flag(key, faults)?;
     if found.value {
         return Some(String::new());
@@ -189,7 +191,7 @@ fn value(block: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Option<S
         DeValue::Integer(number) => Some(number.to_string()),
         DeValue::Boolean(flag) => Some(flag.to_string()),
         _ => {
-            faults.wrong_type(&block.full(key), node, "a string", &format!("{key} = \"shanghai\""));
+            faults.wrong_type(&block.full_key(key), node, "a string", &format!("{key} = \"shanghai\""));
             None
         }
     }
@@ -199,7 +201,7 @@ fn affinity_weight(block: &Section<'_, '_>, faults: &mut FaultList) -> i32 {
     const EXPECTED: &str = "a nonzero whole number from -100 to 100";
     let Some(node) = block.node("weight") else { return WEIGHT };
     let Some(number) = node.get_ref().as_integer() else {
-        faults.wrong_type(&block.full("weight"), node, EXPECTED, "weight = 50");
+        faults.wrong_type(&block.full_key("weight"), node, EXPECTED, "weight = 50");
         return WEIGHT;
     };
     match i32::from_str_radix(number.as_str(), number.radix()) {
@@ -241,8 +243,13 @@ fn targets(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<SpreadTarget>
     for target in block.sections("target", &["value", "percent"], faults) {
         let value = target.required_text("value", "shanghai", faults);
         if target.node("percent").is_none() && target.is_present() {
-            let at = target.place().1;
-            faults.missing(&target.full("percent"), at, "a whole number from 0 to 100", "percent = 50");
+            let at = target.location().1;
+            faults.missing(
+                &target.full_key("percent"),
+                at,
+                "a whole number from 0 to 100",
+                "percent = 50",
+            );
         }
         let percent = target.number("percent", (0, 100), 50, faults);
         let (Some(value), Some(percent)) = (value, percent) else {

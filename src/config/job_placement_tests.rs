@@ -26,7 +26,7 @@ fn faults(tail: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_short_form_is_its_long_form() {
+fn short_forms_equal_long_forms() {
     let forms = [
         ("version = \">= 1\"", ">= 1", "version"),
         ("semver = \"> 5.4\"", "> 5.4", "semver"),
@@ -54,7 +54,7 @@ fn each_short_form_is_its_long_form() {
 }
 
 #[test]
-fn a_job_may_ask_only_who_reaches_its_own_databases() {
+fn reach_rule_is_limited_to_job_databases() {
     let asks = |address: &str| format!("[[sink.constraint]]\nattribute = \"${{attr.reach.{address}}}\"\nis_set = true\n");
     job(&(asks("10.0.0.2:3306") + &asks("10.0.0.1:3306")));
     let found = faults(&asks("10.0.0.3:3306"));
@@ -63,14 +63,14 @@ fn a_job_may_ask_only_who_reaches_its_own_databases() {
 }
 
 #[test]
-fn a_round_trip_time_is_refused_since_no_peer_tells_one() {
+fn round_trip_time_attribute_is_rejected() {
     let found = faults("[[constraint]]\nattribute = \"${attr.rtt.beijing}\"\nvalue = \"5\"\n");
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].ends_with("| attribute `attr.rtt.beijing`"), "{found:?}");
 }
 
 #[test]
-fn wishes_are_read_at_each_level_with_their_defaults() {
+fn parses_preferences_at_every_level() {
     let spec = job(r#"
 [[affinity]]
 attribute = "${node.datacenter}"
@@ -115,7 +115,7 @@ percent = 30
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_where_it_stands() {
+fn invalid_rule_is_reported_with_location() {
     let cases = [
         (
             "[[constraint]]\nattribute = \"${meta.x}\"\nis_set = false",
@@ -184,7 +184,7 @@ fn what_cannot_be_meant_is_refused_where_it_stands() {
 }
 
 #[test]
-fn all_faults_of_all_blocks_come_at_once() {
+fn reports_errors_of_all_blocks() {
     let found = faults(
         "[[constraint]]\nattribute = \"${node.planet}\"\noperator = \"~\"\nvalue = \"x\"\n[[sink.spread]]\nattribute = \"x\"\nweight = 0\n",
     );

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use crate::config::document::{Found, Section};
+use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::job::failure::MOVES_MAX;
-use crate::core::job::job_file::show_ms;
+use crate::core::job::job_file::format_ms;
 use crate::core::job::policy::{ReschedulePolicy, RestartPolicy};
-use crate::core::size::show_time;
+use crate::core::size::format_time;
 
 /// Maximum `restart.attempts`. Each attempt is kept in memory until its interval has passed. A guess.
 const ATTEMPTS_MAX: u64 = 1000;
@@ -42,7 +42,7 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
     if let Some(place) = delay_max.as_ref().or(delay.as_ref())
         && policy.delay_ms > policy.delay_max_ms
     {
-        let (delay, most) = (show_ms(policy.delay_ms), show_ms(policy.delay_max_ms));
+        let (delay, most) = (format_ms(policy.delay_ms), format_ms(policy.delay_max_ms));
         faults.value(
             place,
             &format!("`delay` {delay} is longer than `max_delay` {most}"),
@@ -51,17 +51,20 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
         );
         return policy;
     }
-    let place = interval.as_ref().map(Found::place).or(attempts.as_ref().map(Found::place));
-    let place = place.or(delay_max.or(delay).as_ref().map(Found::place));
-    let needed = policy.attempts_take();
+    let place = interval
+        .as_ref()
+        .map(Located::location)
+        .or(attempts.as_ref().map(Located::location));
+    let place = place.or(delay_max.or(delay).as_ref().map(Located::location));
+    let needed = policy.total_delay();
     if let Some(place) = place.filter(|_| needed >= policy.interval()) {
         let found = format!(
             "{} attempts, which take at least {}, in an interval of {}",
             policy.attempts,
-            show_time(needed),
-            show_time(policy.interval())
+            format_time(needed),
+            format_time(policy.interval())
         );
-        let fix = format!("interval = \"{}\"", show_time(needed * 2));
+        let fix = format!("interval = \"{}\"", format_time(needed * 2));
         faults.value(&place, &found, "an interval long enough for all attempts", &fix);
     }
     policy
@@ -75,7 +78,7 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
     let has_attempts = section.node("attempts").is_some();
     match &unlimited {
         Some(flag) if flag.value && has_attempts => {
-            let place = attempts.as_ref().map_or_else(|| flag.place(), Found::place);
+            let place = attempts.as_ref().map_or_else(|| flag.location(), Located::location);
             faults.value(
                 &place,
                 "`attempts` together with `unlimited = true`",
@@ -84,9 +87,9 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
             );
         }
         Some(flag) if !flag.value && !has_attempts => {
-            let (_, table) = section.place();
+            let (_, table) = section.location();
             faults.missing(
-                &section.full("attempts"),
+                &section.full_key("attempts"),
                 table,
                 "the number of times that the task may be rescheduled",
                 "attempts = 1",
@@ -111,7 +114,7 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
     }
 }
 
-fn ms_or(found: Option<&Found<Duration>>, default: u64) -> u64 {
+fn ms_or(found: Option<&Located<Duration>>, default: u64) -> u64 {
     found.map_or(default, |found| u64::try_from(found.value.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn both_policies_are_taken_as_written() {
+    fn parses_restart_and_reschedule() {
         let spec = parsed(
             "[restart]\nattempts = 2\ninterval = \"1 m\"\ndelay = \"500 ms\"\nmax_delay = \"4 s\"\n\
              [reschedule]\nunlimited = false\nattempts = 3\ninterval = \"1 h\"",
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_with_the_default_policies_is_stored_as_before_they_existed() {
+    fn default_policies_are_not_serialized() {
         for tail in ["", "[restart]\nattempts = 5\n[reschedule]\nunlimited = true"] {
             let json = serde_json::to_value(parsed(tail)).expect("writes");
             assert!(json.get("restart").is_none() && json.get("reschedule").is_none(), "{json}");
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused_with_what_would_work() {
+    fn contradictory_policy_is_rejected_with_fix() {
         for (tail, words) in [
             ("[restart]\nattempts = 1001", "from 0 to 1000"),
             ("[restart]\ninterval = \"1 s\"", "from 10 s to 7 d"),

@@ -2,13 +2,13 @@
 //!
 //! Called by the command layer. `core::job::operations::set` then changes the spec.
 
-use crate::config::document::meaning;
+use crate::config::document::lookup_choice;
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, CONNECTIONS, GROUP_BYTES, GROUP_TRANSACTIONS, ROW_CHECKS};
 use crate::core::apply::conflict::OnConflict;
 use crate::core::fault::Faults;
 use crate::core::job::setting::Setting;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time_ms, show_size};
+use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
 
 /// The keys that `peer set` accepts, spelled as in job.toml.
 const KEYS: [&str; 8] = [
@@ -44,7 +44,7 @@ pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Faults> {
 
 fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
     let within = |bounds: (u64, u64)| move |n: &u64| (bounds.0..=bounds.1).contains(n);
-    let sizes = |bounds: (u64, u64)| format!("{SIZE_FORM}, from {} to {}", show_size(bounds.0), show_size(bounds.1));
+    let sizes = |bounds: (u64, u64)| format!("{SIZE_FORM}, from {} to {}", format_size(bounds.0), format_size(bounds.1));
     let (found, expected, example) = match key {
         "link.rate" => (parse_rate(value).map(Setting::Rate), RATE_FORM.to_owned(), "20 MB/s"),
         "link.batch_bytes" => {
@@ -75,13 +75,17 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             )
         }
         "apply.check" => (
-            meaning(value, &ROW_CHECKS).map(Setting::Check),
+            lookup_choice(value, &ROW_CHECKS).map(Setting::Check),
             "key or image".to_owned(),
             "image",
         ),
         "sink.on_conflict" => {
             let expected = "pause, source-wins, target-wins or newest".to_owned();
-            (meaning(value, &OnConflict::WORDS).map(Setting::OnConflict), expected, "pause")
+            (
+                lookup_choice(value, &OnConflict::WORDS).map(Setting::OnConflict),
+                expected,
+                "pause",
+            )
         }
         _ => {
             let expected = format!("one of {}", KEYS.join(", "));
@@ -116,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_while_a_job_runs_is_read_with_its_unit() {
+    fn parses_live_settings_with_units() {
         let all = words(&[
             "link.rate=10 MB/s",
             "link.batch_bytes=\"64 KiB\"",
@@ -139,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_setting_is_reported_at_once() {
+    fn reports_all_invalid_settings() {
         let bad = words(&[
             "sink.host=h",
             "link.rate=fast",

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::document::{Found, Section};
+use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::filter::parse::parse;
 use crate::core::filter::row_filter::FILTER_BYTES_MAX;
@@ -22,7 +22,7 @@ const IDENTIFIER_CHARS_MAX: usize = 64;
 const NAME_FORM: &str = "a MySQL name of 1 to 64 characters, not ending in a space";
 
 /// Reads which tables the job replicates. The default is every table of the source.
-pub(crate) fn choice(
+pub(crate) fn table_selection(
     root: &Section<'_, '_>,
     meta_schema: &str,
     skip: Vec<RowKind>,
@@ -33,7 +33,7 @@ pub(crate) fn choice(
     let patterns = patterns(&blocks) + patterns(&exclude_blocks);
     if patterns > NAME_PATTERNS_MAX {
         // There are too many patterns, so refuse the job before compiling any of them.
-        faults.elsewhere(
+        faults.add_external(
             root.key_at("tables").unwrap_or_default(),
             "tables",
             too_many_patterns(patterns),
@@ -88,16 +88,16 @@ fn plain(rule: &TableRule) -> Option<TableName> {
 }
 
 /// Reads one `[[tables]]` block. Also returns the position of the name that identifies the rule, for error messages.
-fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> Option<(TableRule, Found<()>)> {
-    let which = which(block, faults);
-    if let Some(Which { schema, .. }) = &which
+fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> Option<(TableRule, Located<()>)> {
+    let which = table_selector(block, faults);
+    if let Some(NameSelector { schema, .. }) = &which
         && let NamePattern::Exact(name) = &schema.value
     {
         refuse_reserved(schema, name, meta_schema, faults);
     }
     let filter = filter(block, faults);
     let columns = columns(block, faults);
-    let groups = which.as_ref().map_or(usize::MAX, Which::groups);
+    let groups = which.as_ref().map_or(usize::MAX, NameSelector::groups);
     let to = renaming(block, groups, meta_schema, faults);
     let which = which?;
     let place = which.place();
@@ -112,12 +112,12 @@ fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> O
 }
 
 /// `schema` and `table` of a block.
-struct Which {
-    schema: Found<NamePattern>,
-    table: Option<Found<NamePattern>>,
+struct NameSelector {
+    schema: Located<NamePattern>,
+    table: Option<Located<NamePattern>>,
 }
 
-impl Which {
+impl NameSelector {
     fn pattern(self) -> TablePattern {
         TablePattern {
             schema: self.schema.value,
@@ -125,13 +125,13 @@ impl Which {
         }
     }
 
-    fn place(&self) -> Found<()> {
-        self.table.as_ref().unwrap_or(&self.schema).place()
+    fn place(&self) -> Located<()> {
+        self.table.as_ref().unwrap_or(&self.schema).location()
     }
 
     /// Returns the largest number of capture groups in the schema and table patterns.
     fn groups(&self) -> usize {
-        let groups = |found: &Found<NamePattern>| match &found.value {
+        let groups = |found: &Located<NamePattern>| match &found.value {
             NamePattern::Exact(_) => 0,
             NamePattern::Regex(regex) => regex.regex().map_or(0, |regex| regex.captures_len() - 1),
         };
@@ -139,20 +139,20 @@ impl Which {
     }
 }
 
-fn which(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Which> {
+fn table_selector(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<NameSelector> {
     let schema = block.required_text("schema", "shop", faults);
     let has_table = block.node("table").is_some();
-    let table = block.filled_text("table", "orders", faults);
+    let table = block.non_empty_text("table", "orders", faults);
     let schema = schema.and_then(|found| pattern(found, faults));
     let table = table.and_then(|found| pattern(found, faults));
     if has_table && table.is_none() {
         return None;
     }
-    Some(Which { schema: schema?, table })
+    Some(NameSelector { schema: schema?, table })
 }
 
 /// Parses an exact name, or a regular expression between slashes.
-fn pattern(found: Found<String>, faults: &mut FaultList) -> Option<Found<NamePattern>> {
+fn pattern(found: Located<String>, faults: &mut FaultList) -> Option<Located<NamePattern>> {
     let key = found.key.rsplit('.').next().unwrap_or_default();
     let fix = format!("{key} = \"orders\"");
     let pattern = NamePattern::from(found.value.clone());
@@ -167,13 +167,13 @@ fn pattern(found: Found<String>, faults: &mut FaultList) -> Option<Found<NamePat
             }
         },
     };
-    let Found { key, at, .. } = found;
-    is_valid.then_some(Found { value: pattern, key, at })
+    let Located { key, at, .. } = found;
+    is_valid.then_some(Located { value: pattern, key, at })
 }
 
 /// Reads `where` and checks its syntax. Its columns are resolved later, on the source.
 fn filter(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<String> {
-    let filter = block.filled_text("where", "id < 10", faults)?;
+    let filter = block.non_empty_text("where", "id < 10", faults)?;
     let problem = if filter.value.len() > FILTER_BYTES_MAX {
         Some((
             format!("{} bytes", filter.value.len()),
@@ -194,7 +194,7 @@ fn columns(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<String> {
     let columns = block.texts("columns", "id", faults);
     if let (Some([]), Some(at)) = (columns.as_deref(), block.key_at("columns")) {
         faults.value_at(
-            &block.full("columns"),
+            &block.full_key("columns"),
             at,
             "an empty list",
             "at least one column",
@@ -207,8 +207,8 @@ fn columns(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<String> {
 /// Reads `to`, the names on the target. `groups` is the largest number of capture groups in the rule's patterns.
 fn renaming(block: &Section<'_, '_>, groups: usize, meta_schema: &str, faults: &mut FaultList) -> Renaming {
     let to = block.section("to", &["schema", "table", "columns", "plain_columns"], faults);
-    let schema = to.filled_text("schema", "shop_dr", faults).map(without_braces);
-    let table = to.filled_text("table", "orders", faults).map(without_braces);
+    let schema = to.non_empty_text("schema", "shop_dr", faults).map(without_braces);
+    let table = to.non_empty_text("table", "orders", faults).map(without_braces);
     for found in [&schema, &table].into_iter().flatten() {
         target_name(found, groups, faults);
     }
@@ -236,7 +236,7 @@ fn renaming(block: &Section<'_, '_>, groups: usize, meta_schema: &str, faults: &
 }
 
 /// Rewrites `${1}` as `$1`, unless a digit follows.
-fn without_braces(mut found: Found<String>) -> Found<String> {
+fn without_braces(mut found: Located<String>) -> Located<String> {
     let mut parts = found.value.split("${");
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -252,7 +252,7 @@ fn without_braces(mut found: Found<String>) -> Found<String> {
 }
 
 /// Validates a target name, in which `$1` refers to a capture group of a pattern.
-fn target_name(found: &Found<String>, groups: usize, faults: &mut FaultList) {
+fn target_name(found: &Located<String>, groups: usize, faults: &mut FaultList) {
     if found.value.contains("${") {
         faults.wrong_text(
             found,
@@ -279,12 +279,12 @@ fn target_name(found: &Found<String>, groups: usize, faults: &mut FaultList) {
 }
 
 fn excludes(blocks: &[Section<'_, '_>], faults: &mut FaultList) -> Vec<TablePattern> {
-    let excludes = blocks.iter().filter_map(|block| which(block, faults));
-    excludes.map(Which::pattern).collect()
+    let excludes = blocks.iter().filter_map(|block| table_selector(block, faults));
+    excludes.map(NameSelector::pattern).collect()
 }
 
 /// Reads `filter.skip`. Returns the kinds of row change to skip, and the kinds of DDL to skip with their positions.
-pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<RowKind>, Vec<(DdlKind, Found<String>)>) {
+pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<RowKind>, Vec<(DdlKind, Located<String>)>) {
     let filter = root.section("filter", &["skip"], faults);
     let (mut rows, mut definitions) = (Vec::new(), Vec::new());
     for kind in filter.texts("skip", "dml.delete", faults).unwrap_or_default() {
@@ -310,15 +310,15 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
     (rows, definitions)
 }
 
-fn refuse_reserved<T>(place: &Found<T>, schema: &str, meta_schema: &str, faults: &mut FaultList) {
-    if ProtectedSchemas::of_job(meta_schema).contains(schema) {
+fn refuse_reserved<T>(place: &Located<T>, schema: &str, meta_schema: &str, faults: &mut FaultList) {
+    if ProtectedSchemas::for_job(meta_schema).contains(schema) {
         let expected = "a user schema; system schemas and peer's own schemas are never replicated";
         faults.value(place, &format!("`{schema}`"), expected, "schema = \"shop\"");
     }
 }
 
 /// Returns whether a name is a valid MySQL identifier, and reports a fault if it is not.
-pub(crate) fn check_identifier(found: &Found<String>, fix: &str, faults: &mut FaultList) -> bool {
+pub(crate) fn check_identifier(found: &Located<String>, fix: &str, faults: &mut FaultList) -> bool {
     let text = &found.value;
     let is_valid = !text.is_empty()
         && text.chars().count() <= IDENTIFIER_CHARS_MAX

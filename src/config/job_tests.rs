@@ -27,7 +27,7 @@ fn faults(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_small_job_gets_the_defaults_of_the_contract() {
+fn minimal_job_gets_documented_defaults() {
     let spec = parse_job(SMALL).expect("is valid");
     assert_eq!(spec.source.start, StartPoint::Snapshot);
     assert_eq!(spec.source.endpoint.password, Secret::Named("src".into()));
@@ -56,7 +56,7 @@ fn a_small_job_gets_the_defaults_of_the_contract() {
 }
 
 #[test]
-fn an_ipv6_host_may_have_brackets_but_no_port() {
+fn ipv6_host_may_have_brackets_but_no_port() {
     for host in ["::1", "[::1]"] {
         let spec = parse_job(&SMALL.replace("10.0.0.1", host)).expect("is valid");
         assert_eq!(spec.source.endpoint.host, "::1");
@@ -65,7 +65,7 @@ fn an_ipv6_host_may_have_brackets_but_no_port() {
 }
 
 #[test]
-fn every_option_of_this_version_and_every_other_default_is_accepted() {
+fn accepts_every_supported_option() {
     let text = r#"
 name = "orders"
 datacenters = ["shanghai", "bei*"]
@@ -137,7 +137,7 @@ unlimited = true
 }
 
 #[test]
-fn all_faults_come_together_each_with_its_place() {
+fn reports_all_errors_with_locations() {
     let text = SMALL
         .replace("name = \"orders\"", "name = \"Orders!\"\nnmae = 1")
         .replace("host = \"10.0.0.1\"", "host = \"10.0.0.1\"\nport = 70000\nstrat = \"now\"")
@@ -159,7 +159,7 @@ fn all_faults_come_together_each_with_its_place() {
 }
 
 #[test]
-fn an_empty_file_names_everything_that_is_missing() {
+fn empty_file_lists_missing_keys() {
     let found = faults("");
     for key in ["name", "source.host", "source.user", "sink.host", "sink.user"] {
         assert!(found.contains(&format!("PEER1105 `{key}` | nothing")), "{key} in {found:?}");
@@ -167,7 +167,7 @@ fn an_empty_file_names_everything_that_is_missing() {
 }
 
 #[test]
-fn a_kafka_sink_is_stored_as_it_was_read_and_refuses_what_needs_mysql() {
+fn kafka_sink_round_trips_and_rejects_mysql_options() {
     let job = "name = 'a'\n[source]\nhost = 'h'\nuser = 'u'\n[sink]\nkind = 'kafka'\nbrokers = ['k:1', 'l:2']\nuser = 'u'\n";
     let spec = parse_job(job).unwrap();
     assert_eq!(spec.sink.endpoint().tls, TlsMode::VerifyIdentity);
@@ -183,7 +183,7 @@ fn a_kafka_sink_is_stored_as_it_was_read_and_refuses_what_needs_mysql() {
 }
 
 #[test]
-fn how_tables_are_copied_is_stored_only_when_it_is_said() {
+fn default_copy_settings_are_not_serialized() {
     let text =
         SMALL.replace("[sink]", "[sink]\nexisting_table = \"merge\"") + "[source.snapshot]\nparallel = 8\nchunk_rows = 500\n";
     let spec = parse_job(&text).expect("valid");
@@ -196,7 +196,7 @@ fn how_tables_are_copied_is_stored_only_when_it_is_said() {
 }
 
 #[test]
-fn what_is_done_with_rows_that_do_not_fit_is_read() {
+fn parses_conflict_policy() {
     let text = SMALL.replace("[sink]", "[sink]\non_conflict = \"target-wins\"") + "[apply]\ncheck = \"image\"\n";
     let policy = parse_job(&text).expect("is valid").conflict_policy();
     assert_eq!((policy.on_conflict, policy.check), (OnConflict::TargetWins, RowCheck::Image));
@@ -205,7 +205,7 @@ fn what_is_done_with_rows_that_do_not_fit_is_read() {
 }
 
 #[test]
-fn a_job_is_compared_all_the_time_when_it_says_so() {
+fn parses_continuous_verification() {
     let verify = |text: &str| {
         parse_job(&format!("{SMALL}\n{text}"))
             .expect(text)
@@ -224,7 +224,7 @@ fn a_job_is_compared_all_the_time_when_it_says_so() {
 }
 
 #[test]
-fn a_start_is_a_word_a_set_or_a_position() {
+fn start_accepts_keyword_gtid_set_or_position() {
     let start = |text: &str| {
         let text = SMALL.replace("[source]", &format!("[source]\nstart = {text}"));
         parse_job(&text).map(|spec| serde_json::to_value(spec.source.start).expect("writes"))
@@ -254,7 +254,7 @@ fn a_start_is_a_word_a_set_or_a_position() {
 }
 
 #[test]
-fn a_value_that_could_never_be_is_reported_from_one_that_comes_later() {
+fn distinguishes_invalid_from_unsupported_values() {
     for (tail, code) in [
         ("[restart]\nattempts = -1", "PEER1104"),
         ("[filter]\nskip = [\"dml.truncate\"]", "PEER1104"),
@@ -267,7 +267,7 @@ fn a_value_that_could_never_be_is_reported_from_one_that_comes_later() {
 }
 
 #[test]
-fn no_password_is_ever_repeated() {
+fn errors_never_echo_passwords() {
     for password in [
         "{ text = \"hunter2\" }",
         "[\"hunter2\"]",
@@ -284,14 +284,14 @@ fn no_password_is_ever_repeated() {
 }
 
 #[test]
-fn broken_syntax_is_named_with_its_line_and_other_faults_still_come() {
+fn syntax_error_does_not_hide_other_errors() {
     let found = faults(&SMALL.replace("user = \"repl\"", "user = = 3\nprot = 1"));
     assert!(found[0].starts_with("PEER1101 line 5"), "{found:?}");
     assert!(found.iter().any(|fault| fault.contains("source.prot")), "{found:?}");
 }
 
 #[test]
-fn a_table_twice_a_system_schema_and_a_job_into_itself_are_refused() {
+fn rejects_duplicate_table_system_schema_and_self_replication() {
     let twice = format!("{SMALL}\n[[tables]]\nschema = \"shop\"\ntable = \"orders\"\n");
     assert!(faults(&twice)[0].contains("duplicate table"));
     assert!(faults(&SMALL.replace("\"shop\"", "\"mysql\""))[0].starts_with("PEER1104 `tables[1].schema`"));
@@ -300,7 +300,7 @@ fn a_table_twice_a_system_schema_and_a_job_into_itself_are_refused() {
 }
 
 #[test]
-fn a_constraint_without_meaning_is_refused_where_it_stands() {
+fn invalid_constraint_is_reported_with_location() {
     let text = format!("{SMALL}\n[[sink.constraint]]\nattribute = \"${{node.planet}}\"\nvalue = \"mars\"\n");
     let found = faults(&text);
     assert!(
@@ -310,14 +310,14 @@ fn a_constraint_without_meaning_is_refused_where_it_stands() {
 }
 
 #[test]
-fn exact_tables_that_go_as_they_are_stay_a_plain_list() {
+fn unmapped_exact_tables_need_no_rules() {
     let json = serde_json::to_value(parse_job(SMALL).expect("is valid")).expect("writes");
     assert!(json.get("selection").is_none(), "{json}");
     assert_eq!(json["tables"], serde_json::json!([{ "schema": "shop", "table": "orders" }]));
 }
 
 #[test]
-fn choices_and_mappings_become_rules_in_the_order_of_the_file() {
+fn table_rules_keep_file_order() {
     let text = r#"
 [[tables]]
 schema = '/shop_(\d+)/'
@@ -344,14 +344,14 @@ skip = ["dml.delete", "dml.update", "dml.delete"]
 }
 
 #[test]
-fn a_job_without_tables_takes_them_all() {
+fn job_without_tables_selects_all() {
     let text = SMALL.split("[[tables]]").next().expect("the part before");
     let spec = parse_job(text).unwrap_or_else(|faults| panic!("{faults}"));
     assert!(spec.tables.is_empty() && spec.selection.is_empty(), "{spec:?}");
 }
 
 #[test]
-fn a_choice_that_cannot_be_meant_is_refused_where_it_stands() {
+fn invalid_table_rule_is_reported_with_location() {
     let tables = "[[tables]]\nschema = \"a\"\ntable = \"/b_(.*)/\"\n";
     for (tail, expected) in [
         ("[[tables]]\nschema = \"/(/\"".to_owned(), "PEER1104 `tables[2].schema`"),
@@ -384,7 +384,7 @@ fn a_choice_that_cannot_be_meant_is_refused_where_it_stands() {
 
 /// Regression test: each of these files has only a few kilobytes, but once took seconds to minutes, or hundreds of megabytes.
 #[test]
-fn no_small_text_keeps_a_peer_busy() {
+fn pathological_input_parses_quickly() {
     let many = |count: usize, block: &dyn Fn(usize) -> String| (0..count).map(block).collect::<String>();
     let pattern = |n: usize| format!("[[tables]]\nschema = '/\\w{{200}}N{n}/'\n");
     let exclude = |n: usize| format!("[[exclude]]\nschema = '/\\w{{200}}N{n}/'\n");
@@ -412,14 +412,14 @@ fn no_small_text_keeps_a_peer_busy() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in "[a-z\\[\\]\"=.{}#\n0-9 /,$-]{0,200}") {
+    fn arbitrary_text_never_panics(text in "[a-z\\[\\]\"=.{}#\n0-9 /,$-]{0,200}") {
         let _ = parse_job(&text);
         let _ = parse_job(&format!("{SMALL}{text}"));
     }
 }
 
 #[test]
-fn definition_changes_have_a_policy_as_a_whole_or_by_kind() {
+fn ddl_policy_is_global_or_per_kind() {
     let on_ddl = |line: &str| {
         let parsed = parse_job(&SMALL.replace("[sink]", &format!("[sink]\n{line}")));
         parsed.map(|job| job.sink.as_mysql().expect("MySQL").on_ddl.clone())
@@ -442,7 +442,7 @@ fn definition_changes_have_a_policy_as_a_whole_or_by_kind() {
 }
 
 #[test]
-fn a_job_cannot_make_a_peer_read_a_file_or_a_variable() {
+fn job_cannot_read_files_or_environment() {
     let refused = |from: &str, to: &str| parse_job(&SMALL.replace(from, to)).expect_err("is refused").0.remove(0);
     for password in ["{ file = \"/var/lib/peer/cluster.key\" }", "{ env = \"HOME\" }"] {
         let found = faults(&SMALL.replace("{ secret = \"src\" }", password));
@@ -456,7 +456,7 @@ fn a_job_cannot_make_a_peer_read_a_file_or_a_variable() {
 }
 
 #[test]
-fn a_pinned_certificate_asks_for_tls_and_is_read_as_openssl_prints_it() {
+fn certificate_pin_requires_tls_and_accepts_openssl_format() {
     let digits = ["AB"; 32].join(":");
     let with = |more: &str| {
         SMALL.replace(
@@ -473,7 +473,7 @@ fn a_pinned_certificate_asks_for_tls_and_is_read_as_openssl_prints_it() {
 }
 
 #[test]
-fn the_printed_file_of_a_job_is_read_as_the_same_job() {
+fn printed_job_file_round_trips() {
     let mysql = r#"
 name = "Orders"
 datacenters = ["a*"]
@@ -533,7 +533,7 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
         kafka,
     ] {
         let spec = parse_job(text).unwrap_or_else(|faults| panic!("{faults}"));
-        let printed = crate::core::job::job_file::JobFile::of(&spec).render().0;
+        let printed = crate::core::job::job_file::JobFile::new(&spec).render().0;
         assert_eq!(parse_job(&printed), Ok(spec), "{printed}");
     }
 }

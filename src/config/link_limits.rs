@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
-use crate::config::document::{Found, Section};
+use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::link::congestion::Congestion;
 use crate::core::size::{RATE_FORM, parse_rate};
@@ -49,7 +49,7 @@ impl LinkLimits {
     }
 }
 
-fn check_name(name: &Found<String>, faults: &mut FaultList) {
+fn check_name(name: &Located<String>, faults: &mut FaultList) {
     if !is_label(&name.value) {
         let found = format!("`{}`", name.value.escape_debug());
         faults.value(
@@ -77,7 +77,10 @@ fn read_one(section: &Section<'_, '_>, rate_key: &str, inherited: LinkLimit, fau
     };
     // `capped` needs a rate. Report a missing rate only if this section sets one of the two keys. Otherwise the fault has already
     // been reported for `[limits]`, from which both are inherited.
-    let place = congestion.as_ref().map(Found::place).or(rate.as_ref().map(Found::place));
+    let place = congestion
+        .as_ref()
+        .map(Located::location)
+        .or(rate.as_ref().map(Located::location));
     if let Some(place) = place.filter(|_| limit.congestion == Congestion::Capped(0)) {
         faults.value(
             &place,
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_takes_from_limits_what_it_does_not_say() {
+    fn link_inherits_unset_limits() {
         let links = read(
             "[limits]\nlink_rate = \"20 MB/s\"\ncongestion = \"capped\"\n[link.beijing]\nrate = \"12 MB/s\"\n\
              [link.\"sh.1\"]\ncongestion = \"cubic\"\n[link.tokyo]\n",
@@ -131,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn one_link_may_be_capped_where_the_others_are_not() {
+    fn links_are_capped_independently() {
         let links = read("[link.beijing]\nrate = \"20 MB/s\"\ncongestion = \"capped\"\n");
         assert_eq!((links.to("beijing"), links.to("tokyo")), (CAPPED_20, LinkLimit::default()));
         assert_eq!(links.rate_bytes_max(), 20_000_000);
     }
 
     #[test]
-    fn every_fault_of_every_link_is_named() {
+    fn reports_errors_of_all_links() {
         let text = "[link.beijing]\nrate = \"fast\"\nspeed = 1\n[link.tokyo]\ncongestion = \"capped\"\n[link.\"a b\"]\n\
                     congestion = \"bbr\"\n[link.dc1]\nrate = \"1 MB/s\"\n[link]\nrate = \"1 MB/s\"\n";
         let expected = [
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_without_a_limit_cannot_inherit_capped() {
+    fn link_without_a_limit_cannot_inherit_capped() {
         let text = "[limits]\nlink_rate = \"20 MB/s\"\ncongestion = \"capped\"\n[link.beijing]\nrate = \"0\"\n";
         let expected = ["`link.beijing.rate` at line 5, column 8 | `capped` without a rate"];
         assert_eq!(refused(text), expected);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use url::{Position, Url};
 
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
-use crate::config::document::{Found, Section};
+use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::alert::delivery::AlertFilter;
@@ -124,7 +124,7 @@ pub(super) fn receivers(root: &Section<'_, '_>, folder: &Path, faults: &mut Faul
 }
 
 struct Reader<'r, 't, 'a> {
-    name: Found<String>,
+    name: Located<String>,
     section: Section<'t, 'a>,
     folder: &'r Path,
     faults: &'r mut FaultList,
@@ -204,7 +204,7 @@ impl Reader<'_, '_, '_> {
         let mut path = |key| {
             Some(
                 self.folder
-                    .join(self.section.filled_text(key, "/etc/peer/FILE", self.faults)?.value),
+                    .join(self.section.non_empty_text(key, "/etc/peer/FILE", self.faults)?.value),
             )
         };
         Some(ReceiverServer {
@@ -270,7 +270,10 @@ impl Reader<'_, '_, '_> {
                 "use the form dba@example.com",
             );
         }
-        let user = self.section.filled_text("user", "peer", self.faults).map(|found| found.value);
+        let user = self
+            .section
+            .non_empty_text("user", "peer", self.faults)
+            .map(|found| found.value);
         if user.is_some() {
             self.require_secret();
         }
@@ -291,7 +294,7 @@ impl Reader<'_, '_, '_> {
         }
     }
 
-    fn required_texts(&mut self, key: &str, example: &str) -> Vec<Found<String>> {
+    fn required_texts(&mut self, key: &str, example: &str) -> Vec<Located<String>> {
         let texts = self.section.texts(key, example, self.faults).unwrap_or_default();
         if texts.is_empty() {
             self.missing(key, "an array of at least one string", &format!("[\"{example}\"]"));
@@ -301,7 +304,7 @@ impl Reader<'_, '_, '_> {
 
     fn missing(&mut self, key: &str, expected: &str, example: &str) {
         self.faults.missing(
-            &self.section.full(key),
+            &self.section.full_key(key),
             Some(self.name.at),
             expected,
             &format!("{key} = {example}"),
@@ -320,7 +323,7 @@ impl Reader<'_, '_, '_> {
     }
 }
 
-fn values(texts: Vec<Found<String>>) -> Vec<String> {
+fn values(texts: Vec<Located<String>>) -> Vec<String> {
     texts.into_iter().map(|found| found.value).collect()
 }
 
@@ -330,7 +333,7 @@ mod tests {
     use crate::config::flags::Overrides;
 
     #[test]
-    fn a_receiver_that_cannot_work_is_refused_without_repeating_its_credentials() {
+    fn invalid_receiver_error_hides_credentials() {
         for (keys, expected) in [
             ("", "receiver.ops.url"),
             ("command = []", "at least one string"),

@@ -207,11 +207,11 @@ impl SecretStore {
         }
         let file = self.file_of(name)?;
         // Fall back to the environment only if the file does not exist. An unreadable file is an error.
-        let is_there = fs::symlink_metadata(&file).map_or_else(|error| error.kind() != std::io::ErrorKind::NotFound, |_| true);
-        if is_there {
+        let exists = fs::symlink_metadata(&file).map_or_else(|error| error.kind() != std::io::ErrorKind::NotFound, |_| true);
+        if exists {
             let secret = self.read(&file)?;
-            if !is_for(&secret.endpoints, endpoint) {
-                return Err(not_for(name, endpoint));
+            if !allows_endpoint(&secret.endpoints, endpoint) {
+                return Err(endpoint_denied(name, endpoint));
             }
             let (certificates, policy) = (secret.certificates.clone(), secret.policy());
             return Ok(KnownPassword {
@@ -235,7 +235,7 @@ impl SecretStore {
         };
         let listed = |suffix: &str| variable(&format!("{in_variable}{suffix}")).unwrap_or_default();
         let endpoints: Vec<String> = listed("_FOR").split(',').map(|one| one.trim().to_owned()).collect();
-        if is_for(&endpoints, endpoint) {
+        if allows_endpoint(&endpoints, endpoint) {
             let words = |suffix| {
                 Vec::from_iter(
                     listed(suffix)
@@ -263,7 +263,7 @@ impl SecretStore {
                     .collect(),
             })
         } else {
-            Err(not_for(name, endpoint))
+            Err(endpoint_denied(name, endpoint))
         }
     }
 
@@ -293,7 +293,7 @@ impl SecretStore {
                 .map(|old| old.client_certificate_files)
                 .unwrap_or_default(),
         };
-        self.put(name, &secret)
+        self.save(name, &secret)
     }
 
     /// Sets the client certificate for logins with this secret.
@@ -301,14 +301,14 @@ impl SecretStore {
     pub fn set_client_certificate(&self, name: &str, files: &[PathBuf]) -> Result<PathBuf, SecretError> {
         let mut secret = self.read(&self.file_of(name)?)?;
         secret.client_certificate_files = files.to_vec();
-        self.put(name, &secret)
+        self.save(name, &secret)
     }
 
     /// Replaces the secret's trusted certificates. Only servers that present one of them may receive the password.
     pub fn trust(&self, name: &str, certificates: &[String]) -> Result<PathBuf, SecretError> {
         let mut secret = self.read(&self.file_of(name)?)?;
         secret.certificates = certificates.to_vec();
-        self.put(name, &secret)
+        self.save(name, &secret)
     }
 
     /// Adds uses and schemas to a secret, and returns its new policy.
@@ -317,14 +317,14 @@ impl SecretStore {
         let mut secret = self.read(&self.file_of(name)?)?;
         secret.uses = secret.policy().uses().iter().chain(uses).copied().collect();
         secret.schemas.widen(schemas);
-        self.put(name, &secret).map(|_| secret.policy())
+        self.save(name, &secret).map(|_| secret.policy())
     }
 
     pub fn endpoints(&self, name: &str) -> Result<Vec<String>, SecretError> {
         Ok(self.read(&self.file_of(name)?)?.endpoints)
     }
 
-    fn put(&self, name: &str, secret: &SecretFile) -> Result<PathBuf, SecretError> {
+    fn save(&self, name: &str, secret: &SecretFile) -> Result<PathBuf, SecretError> {
         let file = self.file_of(name)?;
         let written = SecretFile {
             certificates: secret.certificates.iter().map(|digits| format!("sha256:{digits}")).collect(),
@@ -348,7 +348,7 @@ impl SecretStore {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
             self.folder
                 .parent()
-                .map_or(Ok(()), |parent| give_to_owner_of(parent, &self.folder))?;
+                .map_or(Ok(()), |parent| inherit_owner(parent, &self.folder))?;
         }
         // Write a temporary file and rename it: readers never see a partial file, and a symlink is replaced instead of followed.
         let draft = file.with_extension(format!("{}.draft", std::process::id()));
@@ -359,7 +359,7 @@ impl SecretStore {
             .mode(0o600)
             .open(&draft)
             .and_then(|mut open| open.write_all(text.as_bytes()).and_then(|()| open.sync_all()))
-            .and_then(|()| give_to_owner_of(&self.folder, &draft))
+            .and_then(|()| inherit_owner(&self.folder, &draft))
             .and_then(|()| fs::rename(&draft, file));
         if written.is_err() {
             drop(fs::remove_file(&draft));
@@ -468,7 +468,7 @@ impl SecretStore {
 
 /// Gives a new file or folder the same owner as `folder`. Otherwise, if root runs `peer secret set`, the user that runs the peer
 /// could not read the secret.
-fn give_to_owner_of(folder: &Path, made: &Path) -> std::io::Result<()> {
+fn inherit_owner(folder: &Path, made: &Path) -> std::io::Result<()> {
     let (wanted, found) = (fs::metadata(folder)?, fs::metadata(made)?);
     if wanted.uid() == found.uid() {
         return Ok(());
@@ -572,14 +572,14 @@ fn unusable(path: &Path, reason: &str, fix: &str) -> SecretError {
     }
 }
 
-fn not_for(name: &str, endpoint: &str) -> SecretError {
+fn endpoint_denied(name: &str, endpoint: &str) -> SecretError {
     SecretError::NotFor {
         name: name.to_owned(),
         endpoint: endpoint.to_owned(),
     }
 }
 
-fn is_for(endpoints: &[String], endpoint: &str) -> bool {
+fn allows_endpoint(endpoints: &[String], endpoint: &str) -> bool {
     endpoints.iter().any(|one| parse_endpoint(one).as_deref() == Some(endpoint))
 }
 
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_given_to_its_endpoint_and_to_no_other() {
+    fn secret_is_limited_to_its_endpoint() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
         let file = set(&store, "orders-src", ENDPOINT);
@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_needs_the_prefix_and_its_endpoint_beside_it() {
+    fn environment_secret_needs_prefix_and_endpoint() {
         let folder = tempfile::tempdir().expect("a folder");
         let variables = |name: &str| match name {
             "PEER_SECRET_ORDERS_SRC" => Some("word".to_owned()),
@@ -678,7 +678,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_others_can_read_or_place_are_refused() {
+    fn insecure_permissions_are_rejected() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
         let mode = |path: &Path, mode: u32| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("is ours");
@@ -699,7 +699,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_file_may_be_a_link_but_not_open_to_all() {
+    fn password_file_may_be_symlink_but_not_public() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
         let (mounted, link) = (folder.path().join("mounted"), folder.path().join("link"));
@@ -721,7 +721,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_knows_its_servers_and_keeps_its_password_when_they_change() {
+    fn changing_certificates_keeps_password() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
         let (old, new) = ("1".repeat(64), "2".repeat(64));
@@ -754,7 +754,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_has_one_form() {
+    fn endpoints_are_normalized() {
         let cases = [
             ("Db.Example:3306", Some("db.example:3306")),
             ("[::1]:1", Some("[::1]:1")),

@@ -401,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_in_ascending_order_and_survive_json() {
+    fn codes_are_sorted_and_round_trip() {
         assert!(ErrorCode::ALL.is_sorted_by(|a, b| a.number() < b.number()));
         for code in ErrorCode::ALL {
             let json = serde_json::to_value(code).expect("serializes");
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_of_a_newer_peer_is_read_and_printed_unchanged() {
+    fn unknown_code_round_trips() {
         let code: ErrorCode = serde_json::from_str(r#""PEER9876""#).expect("deserializes");
         assert_eq!(code, ErrorCode::Unknown(9876));
         assert_eq!(serde_json::to_value(code).expect("serializes"), "PEER9876");

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_faults_reads_line_by_line() {
+    fn displays_one_fault_per_line() {
         assert_eq!(
             example().to_string(),
             "PEER1101 `link.rat` at 3:1\n  found:    unknown key\n  expected: one of `rate`\n  fix:      write `rate`\n\
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_the_error_body_of_the_contract_and_comes_back() {
+    fn json_error_body_round_trips() {
         let json = example().to_json();
         assert_eq!(json["code"], "PEER1101");
         assert_eq!(json["what"], "`link.rat` at 3:1");
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_compares_nothing_states_a_problem() {
+    fn fault_without_expected_value_shows_problem() {
         let fault = Fault::new(ErrorCode::SecretMissing, "secret `a`", "it does not exist", "", "create it");
         assert_eq!(
             fault.to_string(),

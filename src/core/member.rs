@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_names_of_peers() {
+    fn replaces_peer_ids_with_names() {
         let member = |id: &str, name: &str| Member {
             id: NodeId(id.into()),
             name: name.into(),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fact_has_its_full_name() {
+    fn attributes_use_canonical_names() {
         let member = Member {
             id: NodeId("ab12".into()),
             name: "sh-1".into(),

@@ -4,8 +4,8 @@
 
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::{ClusterId, JobInstanceId};
-use crate::core::job::merge::{has_one_meaning, in_force};
-use crate::core::job::operations::{Actor, Written, purge, put_hold, replace};
+use crate::core::job::merge::{effective_spec, specs_agree};
+use crate::core::job::operations::{Actor, WriteResult, add_hold, purge, replace};
 use crate::core::job::record::{Hold, HoldKind, JobRecord, MirroredFrom};
 use crate::core::job::skip;
 
@@ -28,7 +28,7 @@ pub(crate) fn mirror(
     if !original.is_alive() || Cutover::has_retired(original) {
         return purge(current?, actor).ok();
     }
-    let spec = in_force(original).filter(|_| has_one_meaning(original))?.1.spec.clone();
+    let spec = effective_spec(original).filter(|_| specs_agree(original))?.1.spec.clone();
     let mut record = match current.filter(|own| own.incarnation == original.incarnation) {
         Some(own) => own.clone(),
         None => JobRecord {
@@ -38,7 +38,7 @@ pub(crate) fn mirror(
             ..JobRecord::default()
         },
     };
-    if let Written::Changed(edited) = replace(record.clone(), spec, actor, "mirror", "") {
+    if let WriteResult::Changed(edited) = replace(record.clone(), spec, actor, "mirror", "") {
         record = edited;
     }
     record.skips = skip::merge(&record.skips, &original.skips);
@@ -54,7 +54,7 @@ pub(crate) fn mirror(
             mirror: Some(from),
             ..actor.hold(HoldKind::Stop, "mirrored from another cluster".into())
         };
-        record = put_hold(&record, hold, actor).ok()?;
+        record = add_hold(&record, hold, actor).ok()?;
     }
     (Some(&record) != current).then_some(record)
 }

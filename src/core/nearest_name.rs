@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_or_two_is_forgiven_and_another_word_is_not() {
+    fn suggests_only_close_matches() {
         let known = ["orders", "items", "start", "tls"];
         let meant = |word| nearest(word, known);
         assert_eq!(meant("order"), Some("orders"));

@@ -37,7 +37,7 @@ pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
 }
 
 /// Joins the first few names with commas, and appends the number of omitted names.
-pub(crate) fn some_of(names: &[String]) -> String {
+pub(crate) fn abbreviated_list(names: &[String]) -> String {
     const SHOWN_MAX: usize = 12;
     match names.split_at_checked(SHOWN_MAX) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_act_on_a_terminal_is_gone_and_what_would_begin_a_line_is_written_out() {
+    fn control_characters_are_removed_or_escaped() {
         assert_eq!(printable("a\x1b[2Jb\r\nc\td"), "a\u{fffd}[2Jb\u{fffd}\nc\td");
         assert_eq!(one_line("orders\n2026 ERROR"), "orders\\n2026 ERROR");
         assert!(matches!(one_line("客户 é"), Cow::Borrowed(_)));

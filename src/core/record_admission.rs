@@ -11,7 +11,7 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::settings::AlertSettings;
 use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverProceed, SourceBreach};
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::{Dot, JobRecord};
 use crate::core::job::register::Register;
@@ -51,7 +51,7 @@ pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
     }
     let registers = [
         is_valid::<DatabaseGroup>,
-        is_valid::<ConflictOrder>,
+        is_valid::<ResolveRequest>,
         is_valid::<VerifyVerdict>,
         is_valid::<Incident>,
         is_valid::<IncidentDismissal>,
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_record_can_win_for_ever() {
+    fn implausibly_high_versions_are_rejected() {
         let honest = json!(JobRecord::default());
         let is_admitted = |field: &str, value| {
             let mut record = honest.clone();

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_column_with_the_name_of_a_marker_is_left_alone() {
+    fn column_named_like_marker_is_unchanged() {
         let row = serde_json::json!({ "id": "1", "$revealed": "x" });
         assert_eq!(rendered(&row, Audience::Operator), None);
     }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_rendered_as_plain_strings_for_its_audience() {
+    fn renders_plain_strings_per_audience() {
         let answer = json!({"errors": [{"text": conflict()}], "name": "orders"});
         let with = |text: &str| Some(json!({"errors": [{"text": text}], "name": "orders"}));
         assert_eq!(rendered(&answer, Audience::Viewer), with("row [redacted] of s.t"));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn derived_text_is_sensitive_where_its_source_is() {
+    fn derived_text_inherits_sensitivity() {
         let described = Redactable::describing(&conflict(), |text| format!("paused: {text}"));
         let joined = Redactable::join(&[described, conflict().map(str::to_uppercase)], "; ");
         assert_eq!(joined, "paused: row [redacted] of s.t; ROW [REDACTED] OF S.T");

@@ -70,8 +70,8 @@ pub(crate) fn parse_time_ms(text: &str) -> Option<u64> {
 }
 
 /// Formats a size in the largest binary unit that divides it exactly. `parse_size` accepts the result.
-pub(crate) fn show_size(bytes: u64) -> String {
-    show(
+pub(crate) fn format_size(bytes: u64) -> String {
+    format_units(
         bytes,
         &[("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)],
         "B",
@@ -79,11 +79,11 @@ pub(crate) fn show_size(bytes: u64) -> String {
 }
 
 /// Formats a rate in the largest decimal unit that divides it exactly, or as `0` if unlimited. `parse_rate` accepts the result.
-pub(crate) fn show_rate(bytes_per_s: u64) -> String {
+pub(crate) fn format_rate(bytes_per_s: u64) -> String {
     if bytes_per_s == 0 {
         return "0".to_owned();
     }
-    show(
+    format_units(
         bytes_per_s,
         &[
             ("TB/s", 1_000_000_000_000),
@@ -96,12 +96,12 @@ pub(crate) fn show_rate(bytes_per_s: u64) -> String {
 }
 
 /// Formats a duration, truncated to milliseconds, in the largest unit that divides it exactly. `parse_time` accepts the result.
-pub(crate) fn show_time(time: Duration) -> String {
+pub(crate) fn format_time(time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    show(ms, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)], "ms")
+    format_units(ms, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)], "ms")
 }
 
-fn show(value: u64, units: &[(&str, u64)], base: &str) -> String {
+fn format_units(value: u64, units: &[(&str, u64)], base: &str) -> String {
     for (name, factor) in units {
         if value >= *factor && value.is_multiple_of(*factor) {
             return format!("{} {name}", value / factor);
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_rates_and_times_are_read() {
+    fn parses_sizes_rates_and_durations() {
         let cases = [
             ("64 MiB", 64 << 20),
             ("64MiB", 64 << 20),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_mean_two_things_is_not_guessed() {
+    fn ambiguous_units_are_rejected() {
         for text in [
             "",
             "MiB",
@@ -191,11 +191,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(value in any::<u64>(), ms in 0u64..1 << 50) {
-            prop_assert_eq!(parse_size(&show_size(value)), Some(value));
-            prop_assert_eq!(parse_rate(&show_rate(value)), Some(value));
+        fn formatting_round_trips(value in any::<u64>(), ms in 0u64..1 << 50) {
+            prop_assert_eq!(parse_size(&format_size(value)), Some(value));
+            prop_assert_eq!(parse_rate(&format_rate(value)), Some(value));
             let time = Duration::from_millis(ms);
-            prop_assert_eq!(parse_time(&show_time(time)), Some(time));
+            prop_assert_eq!(parse_time(&format_time(time)), Some(time));
         }
     }
 }

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_or_changed_anywhere_is_refused() {
+    fn truncated_or_modified_file_is_rejected() {
         let text = snapshot().encode();
         assert!(ClusterSnapshot::decode(&text) == Ok(snapshot()));
         for at in 0..text.len() {
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_returns_after_a_restore_keeps_its_passwords() {
+    fn rejoining_peer_keeps_passwords_after_restore() {
         let mut saved = snapshot();
         saved.remove_passwords();
         assert!(!saved.encode().contains("hush"));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_neither_continues_nor_undoes_a_switch() {
+    fn restore_neither_continues_nor_undoes_a_switch() {
         let in_phase = |record: &JobRecord, phase| {
             let write = Cutover {
                 phase,

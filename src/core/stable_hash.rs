@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_empty_text_has_the_published_digest() {
+    fn empty_input_matches_known_digest() {
         assert_eq!(
             hex256(b""),
             "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
@@ -49,12 +49,12 @@ mod tests {
     }
 
     #[test]
-    fn parts_do_not_run_into_each_other() {
+    fn part_boundaries_affect_hash() {
         assert_ne!(hash64(&[b"ab", b"c"]), hash64(&[b"a", b"bc"]));
     }
 
     #[test]
-    fn the_value_is_the_same_in_every_build() {
+    fn hash_is_stable_across_builds() {
         assert_eq!(hash64(&[b"orders", b"sink", b"bj-1"]), GOLDEN);
     }
 

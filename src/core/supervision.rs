@@ -108,26 +108,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_doubles_and_the_sixth_consecutive_failure_ends_the_peer() {
+    fn delay_doubles_and_sixth_failure_is_fatal() {
         let mut streak = FailureStreak::default();
         let delays = [(); 6].map(|()| streak.record(true, Duration::from_secs(299)).map(|delay| delay.as_millis()));
         assert_eq!(delays, [Some(200), Some(400), Some(800), Some(1600), Some(3200), None]);
     }
 
     #[test]
-    fn a_stable_run_clears_the_streak() {
+    fn stable_run_clears_the_streak() {
         let mut streak = FailureStreak(RESTARTS_MAX);
         assert_eq!(streak.record(true, STABLE_AFTER), Some(DELAY_MIN));
         assert_eq!(streak.record(true, Duration::ZERO), Some(DELAY_MIN * 2));
     }
 
     #[test]
-    fn the_first_failure_of_a_component_that_cannot_be_restarted_ends_the_peer() {
+    fn non_restartable_failure_is_fatal() {
         assert_eq!(FailureStreak::default().record(false, STABLE_AFTER), None);
     }
 
     #[test]
-    fn a_peer_is_ready_only_while_it_serves_and_all_components_run() {
+    fn ready_requires_all_components_running() {
         let mut readiness = Readiness::default();
         readiness.set("a", ComponentState::Starting);
         assert_eq!(readiness.reason().unwrap(), "the peer is starting; a has not started yet");

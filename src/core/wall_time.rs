@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wall_time_is_read_as_it_is_written() {
+    fn wall_time_round_trips() {
         for ms in [0, 951_782_400_000, 1_795_261_445_000] {
             assert_eq!(parse_rfc3339(&rfc3339(ms + 999)), Some(ms));
         }
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_time_needs_its_zone() {
+    fn start_time_needs_its_zone() {
         for text in [
             "1970-01-02T00:00:00Z",
             "1970-01-02T08:00:00+08:00",

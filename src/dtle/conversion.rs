@@ -22,7 +22,7 @@ pub(super) struct Conversion {
 }
 
 impl Conversion {
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         Self {
             cites_lines: text.trim_end().contains('\n'),
             ..Self::default()

@@ -100,7 +100,7 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn of(node: &'a DocumentNode, conversion: &mut Conversion) -> Self {
+    pub(super) fn new(node: &'a DocumentNode, conversion: &mut Conversion) -> Self {
         let unread = match &node.content {
             NodeContent::Object(fields) => fields
                 .iter()
@@ -190,7 +190,7 @@ impl<'a> Fields<'a> {
 
     pub(super) fn blocks(&mut self, key: &'static str, conversion: &mut Conversion) -> Vec<Self> {
         let items = self.node(key, conversion).into_iter().flat_map(DocumentNode::items);
-        items.map(|item| Self::of(item, conversion)).collect()
+        items.map(|item| Self::new(item, conversion)).collect()
     }
 
     pub(super) fn block(&mut self, key: &'static str, conversion: &mut Conversion) -> Option<Self> {
@@ -292,7 +292,7 @@ pub(super) fn syntax_fault(line: usize, found: &str) -> Fault {
 pub(super) struct LineIndex(Vec<usize>);
 
 impl LineIndex {
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         Self(text.match_indices('\n').map(|(at, _)| at).collect())
     }
 
@@ -304,7 +304,7 @@ impl LineIndex {
 /// Reads a job, with or without the `Job` object of Nomad's API around it.
 pub(super) fn read_json(text: &str) -> Result<DocumentNode, Fault> {
     let raw: &RawValue = serde_json::from_str(text).map_err(|error| syntax_fault(error.line(), &error.to_string()))?;
-    let root = json_node(text, &LineIndex::of(text), raw, 0)?;
+    let root = json_node(text, &LineIndex::new(text), raw, 0)?;
     let other_format = match (root.get("src_task"), root.get("Tasks")) {
         (Some(task), _) => Some((
             task.line,

@@ -44,7 +44,7 @@ pub(super) fn read(text: &str) -> Result<DocumentNode, Fault> {
     let body = hcl_edit::parser::parse_body(text).map_err(|error| syntax_fault(error.location().line(), error.message()))?;
     let reader = HclReader {
         text,
-        lines: LineIndex::of(text),
+        lines: LineIndex::new(text),
     };
     let mut job = None;
     for structure in body.iter() {

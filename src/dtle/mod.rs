@@ -42,7 +42,7 @@ pub(crate) struct ImportedJob {
 /// Whether a text is a Nomad job instead of TOML.
 pub(crate) fn is_nomad_job(text: &str) -> bool {
     static JOB_BLOCK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#"(?m)^\s*job\s+("|\w)"#).expect("a valid pattern"));
-    is_json(text) || JOB_BLOCK.is_match(without_mark(text)) && text.parse::<toml::Table>().is_err()
+    is_json(text) || JOB_BLOCK.is_match(strip_bom(text)) && text.parse::<toml::Table>().is_err()
 }
 
 /// Returns the ID of a Nomad job, whether or not the rest can be converted.
@@ -57,8 +57,8 @@ pub(crate) fn job_id(text: &str) -> Option<String> {
 /// Every fault of the file, with its line.
 pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJob, Faults> {
     let job = read(text)?;
-    let mut conversion = Conversion::of(text);
-    let mut fields = Fields::of(&job, &mut conversion);
+    let mut conversion = Conversion::new(text);
+    let mut fields = Fields::new(&job, &mut conversion);
     let (id, name) = (fields.text("ID", &mut conversion), fields.text("Name", &mut conversion));
     let Some(id) = id.or(name.clone()) else {
         return Err(document::syntax_fault(job.line, "the job has neither `ID` nor `Name`").into());
@@ -94,16 +94,16 @@ fn with_key_note(mut faults: Faults) -> Faults {
 
 fn read(text: &str) -> Result<DocumentNode, Fault> {
     match is_json(text) {
-        true => document::read_json(without_mark(text)),
-        false => hcl::read(without_mark(text)),
+        true => document::read_json(strip_bom(text)),
+        false => hcl::read(strip_bom(text)),
     }
 }
 
 fn is_json(text: &str) -> bool {
-    without_mark(text).trim_start().starts_with('{')
+    strip_bom(text).trim_start().starts_with('{')
 }
 
 /// Removes the byte order mark that Windows editors write.
-fn without_mark(text: &str) -> &str {
+fn strip_bom(text: &str) -> &str {
     text.trim_start_matches('\u{feff}')
 }

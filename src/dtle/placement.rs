@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use crate::core::error_code::ErrorCode;
 use crate::core::job::job_file::JobFile;
-use crate::core::job::job_file::show_ms;
+use crate::core::job::job_file::format_ms;
 use crate::core::job::spec::Affinity;
 use crate::core::job::spec::Constraint;
 use crate::core::job::spec::Task;
@@ -65,14 +65,14 @@ impl PlacementRules {
     fn read(&mut self, fields: &mut Fields<'_>, conversion: &mut Conversion) {
         for mut block in fields.blocks("Constraints", conversion) {
             self.constraints
-                .extend(test(&mut block, conversion).map(|value| AtLine { value, line: block.line }));
+                .extend(condition(&mut block, conversion).map(|value| AtLine { value, line: block.line }));
             block.refuse_rest(conversion);
         }
         for mut block in fields.blocks("Affinities", conversion) {
             let weight = block
                 .number("Weight", conversion)
                 .map_or(50, |weight| i32::try_from(weight.value).unwrap_or(i32::MAX));
-            self.affinities.extend(test(&mut block, conversion).map(|test| AtLine {
+            self.affinities.extend(condition(&mut block, conversion).map(|test| AtLine {
                 value: Affinity { test, weight },
                 line: block.line,
             }));
@@ -97,11 +97,11 @@ impl PlacementRules {
     pub(super) fn write(&self, prefix: &str, file: &mut JobFile) {
         for constraint in &self.constraints {
             file.at(constraint.line).item(&format!("{prefix}constraint"));
-            file.test(&constraint.value);
+            file.condition(&constraint.value);
         }
         for affinity in &self.affinities {
             file.at(affinity.line).item(&format!("{prefix}affinity"));
-            file.test(&affinity.value.test);
+            file.condition(&affinity.value.test);
             file.key("weight", affinity.value.weight);
         }
         for spread in &self.spreads {
@@ -117,7 +117,7 @@ impl PlacementRules {
 }
 
 /// Reads a constraint or affinity. Returns `None` if every peer satisfies it.
-fn test(block: &mut Fields<'_>, conversion: &mut Conversion) -> Option<Constraint> {
+fn condition(block: &mut Fields<'_>, conversion: &mut Conversion) -> Option<Constraint> {
     let [attribute, operator, value] =
         ["LTarget", "Operand", "RTarget"].map(|key| block.text(key, conversion).map(|text| text.value));
     let attribute = attribute.unwrap_or_default();
@@ -338,7 +338,7 @@ fn reschedule(block: &mut Fields<'_>, conversion: &mut Conversion) -> Value {
 /// Reads a duration in nanoseconds, and formats it for job.toml. Zero counts as absent.
 fn duration(block: &mut Fields<'_>, key: &'static str, conversion: &mut Conversion) -> Option<String> {
     let nanoseconds = block.number(key, conversion).filter(|number| number.value > 0)?;
-    Some(show_ms(nanoseconds.value.unsigned_abs() / 1_000_000))
+    Some(format_ms(nanoseconds.value.unsigned_abs() / 1_000_000))
 }
 
 /// Returns the job as `nomad job inspect` shows it: the fields that were converted, without passwords.

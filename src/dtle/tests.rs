@@ -99,19 +99,19 @@ fn both_dialects_and_both_syntaxes_give_the_same_job() {
 }
 
 #[test]
-fn the_stored_job_has_no_password_and_converts_to_itself() {
+fn stored_job_is_redacted_and_round_trips() {
     let stored = imported(&with("")).spec.imported.expect("imported");
     assert!(!stored.to_string().contains("hunter"), "{stored}");
     let again = imported(&stored.to_string()).spec;
     assert_eq!(again.imported.as_ref(), Some(&stored));
     assert_eq!(
-        JobFile::of(&again).render().0,
-        JobFile::of(&parse_job(EXPECTED).expect("valid")).render().0
+        JobFile::new(&again).render().0,
+        JobFile::new(&parse_job(EXPECTED).expect("valid")).render().0
     );
 }
 
 #[test]
-fn options_become_their_counterparts() {
+fn options_map_to_equivalents() {
     for (options, expected) in [
         ("AutoGtid = true", "start = \"now\""),
         (
@@ -139,7 +139,7 @@ fn options_become_their_counterparts() {
 }
 
 #[test]
-fn a_pattern_matches_anywhere_and_its_group_is_substituted() {
+fn pattern_matches_anywhere_and_its_group_is_substituted() {
     for group in ["$${1}", "${1}"] {
         let rule = format!(r#"TableRegex = "ord(\\w)", TableRename = "copy_{group}""#);
         let spec = imported(&with("").replace(r#"TableName = "orders""#, &rule)).spec;
@@ -149,7 +149,7 @@ fn a_pattern_matches_anywhere_and_its_group_is_substituted() {
 }
 
 #[test]
-fn an_option_without_a_counterpart_is_reported_or_refused_with_its_line() {
+fn unsupported_option_is_reported_with_line() {
     for options in [
         "ParallelWorkers = 4",
         "BinlogRelay = true",
@@ -187,7 +187,7 @@ fn an_option_without_a_counterpart_is_reported_or_refused_with_its_line() {
 }
 
 #[test]
-fn a_job_on_one_line_is_reported_without_line_numbers() {
+fn job_on_one_line_is_reported_without_line_numbers() {
     let sent = OLDER_JSON.replace('\n', " ");
     let tuned = imported(&sent.replace("\"Gtid\": \"\"", "\"ChunkSize\": 5"));
     assert_eq!(tuned.notes[0].object, "`ChunkSize`");
@@ -201,7 +201,7 @@ fn a_job_on_one_line_is_reported_without_line_numbers() {
 }
 
 #[test]
-fn a_number_may_be_written_as_nomad_prints_it() {
+fn accepts_nomad_number_format() {
     let example = include_str!("../../examples/jobs/dtle.hcl");
     let floats = example.replace("3306", "3306.0");
     assert_ne!(floats, example);
@@ -210,7 +210,7 @@ fn a_number_may_be_written_as_nomad_prints_it() {
 }
 
 #[test]
-fn the_example_is_valid_and_is_in_the_documentation() {
+fn documented_example_is_valid() {
     let example = include_str!("../../examples/jobs/dtle.hcl");
     assert_eq!(imported(example).notes, []);
     assert!(include_str!("../../docs/guides/dtle.md").contains(example));
@@ -230,7 +230,7 @@ fn deep_nesting_is_refused() {
 }
 
 #[test]
-fn a_small_file_cannot_become_a_huge_job() {
+fn job_expansion_is_bounded() {
     let tables = "{ TableName = \"t\" },".repeat(8000);
     let text = with("").replace(
         "\"shop\", Tables = [",

@@ -1,6 +1,6 @@
 //! A channel bounded by both bytes and item count. It is the only kind of queue on the data path.
 //!
-//! One such channel connects each pair of stages. An item's bytes stay charged until the consumer drops its `Weighed`, so items
+//! One such channel connects each pair of stages. An item's bytes stay charged until the consumer drops its `SizedItem`, so items
 //! that a stage is still processing count too. An item larger than the bound is admitted only when it is alone. When the last
 //! sender is dropped, the consumer drains the channel and then sees its end. Dropping the consumer wakes all senders, and their
 //! sends fail.
@@ -18,25 +18,25 @@ pub struct ChannelClosed;
 
 /// An item with its share of the channel's capacity, which is released on drop.
 #[derive(Debug)]
-pub struct Weighed<T> {
+pub struct SizedItem<T> {
     item: T,
     bytes: usize,
     permit: OwnedSemaphorePermit,
 }
 
-impl<T> Weighed<T> {
+impl<T> SizedItem<T> {
     /// Returns the item and releases its bytes.
     pub fn into_item(self) -> T {
         self.item
     }
 
     /// Returns the item, its size as the producer counted it, and a guard that keeps those bytes charged.
-    pub fn into_parts(self) -> (T, usize, Charge) {
-        (self.item, self.bytes, Charge { _permit: self.permit })
+    pub fn into_parts(self) -> (T, usize, BytePermit) {
+        (self.item, self.bytes, BytePermit { _permit: self.permit })
     }
 }
 
-impl<T> Deref for Weighed<T> {
+impl<T> Deref for SizedItem<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -46,7 +46,7 @@ impl<T> Deref for Weighed<T> {
 
 /// Keeps bytes charged to a channel until it is dropped.
 #[derive(Debug)]
-pub struct Charge {
+pub struct BytePermit {
     _permit: OwnedSemaphorePermit,
 }
 
@@ -83,7 +83,7 @@ pub fn channel<T>(bytes_max: usize, items_max: usize) -> (ByteSender<T>, ByteRec
 /// The sending end of a channel. All clones share the channel's capacity.
 #[derive(Debug)]
 pub struct ByteSender<T> {
-    sender: mpsc::Sender<Weighed<T>>,
+    sender: mpsc::Sender<SizedItem<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
 }
@@ -107,7 +107,7 @@ impl<T> ByteSender<T> {
             .await
             .map_err(|_| ChannelClosed)?;
         self.sender
-            .send(Weighed { item, bytes, permit })
+            .send(SizedItem { item, bytes, permit })
             .await
             .map_err(|_| ChannelClosed)
     }
@@ -118,26 +118,22 @@ impl<T> ByteSender<T> {
             items: self.sender.max_capacity() - self.sender.capacity(),
         }
     }
-
-    pub fn is_closed(&self) -> bool {
-        self.sender.is_closed()
-    }
 }
 
 #[derive(Debug)]
 pub struct ByteReceiver<T> {
-    receiver: mpsc::Receiver<Weighed<T>>,
+    receiver: mpsc::Receiver<SizedItem<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
 }
 
 impl<T> ByteReceiver<T> {
     /// Receives the next item; `None` once all senders are dropped and the channel is empty. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<Weighed<T>> {
+    pub async fn recv(&mut self) -> Option<SizedItem<T>> {
         self.receiver.recv().await
     }
 
-    pub fn try_recv(&mut self) -> Option<Weighed<T>> {
+    pub fn try_recv(&mut self) -> Option<SizedItem<T>> {
         self.receiver.try_recv().ok()
     }
 
@@ -171,7 +167,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(50);
 
     #[tokio::test(start_paused = true)]
-    async fn a_sender_waits_until_the_consumer_let_go_of_the_bytes() {
+    async fn sender_blocks_until_bytes_are_released() {
         let (sender, mut receiver) = channel(100, 10);
         sender.send('a', 60).await.expect("room");
         assert!(timeout(SOON, sender.send('b', 60)).await.is_err());
@@ -183,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_item_larger_than_the_bound_passes_alone() {
+    async fn oversized_item_passes_alone() {
         let (sender, mut receiver) = channel(100, 10);
         sender.send('a', 1).await.expect("room");
         assert!(timeout(SOON, sender.send('b', 5000)).await.is_err(), "not beside another");
@@ -193,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_count_is_bounded_too() {
+    async fn item_count_is_bounded() {
         let (sender, _receiver) = channel(100, 2);
         sender.send(1, 0).await.expect("room");
         sender.send(2, 0).await.expect("room");
@@ -201,16 +197,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_consumer_drains_after_the_last_sender_left() {
+    async fn receiver_drains_after_senders_drop() {
         let (sender, mut receiver) = channel(100, 10);
         sender.send(1, 10).await.expect("room");
         drop(sender);
-        assert_eq!(receiver.recv().await.map(Weighed::into_item), Some(1));
+        assert_eq!(receiver.recv().await.map(SizedItem::into_item), Some(1));
         assert!(receiver.recv().await.is_none());
     }
 
     #[tokio::test]
-    async fn a_waiting_sender_is_refused_when_the_consumer_leaves() {
+    async fn blocked_send_fails_when_receiver_drops() {
         let (sender, receiver) = channel(10, 10);
         sender.send(1, 10).await.expect("room");
         let waiting = tokio::spawn(async move { sender.send(2, 10).await });

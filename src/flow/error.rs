@@ -73,10 +73,10 @@ pub enum FlowError {
         bytes_max: u64,
     },
     /// A local file operation failed. The file's contents are read from the source again.
-    #[error("{}", described(&.0.fault().into()))]
+    #[error("{}", format_faults(&.0.fault().into()))]
     Store(#[from] StoreError),
     /// The job or its databases do not meet the requirements. Holds every fault that was detected. Nothing was changed.
-    #[error("{}", described(.0))]
+    #[error("{}", format_faults(.0))]
     Refused(Faults),
     /// A database denied access to a job that has never run. The error is reported to the submitter immediately, and is not
     /// retried.
@@ -145,7 +145,7 @@ impl FlowError {
     /// Adjusts the error according to whether the job has run before (`has_run`). After a refused login, a missing privilege or a
     /// read-only server, a job that has run before keeps retrying, whereas a new job fails.
     #[must_use]
-    pub fn judged(self, has_run: bool) -> Self {
+    pub fn classify(self, has_run: bool) -> Self {
         if has_run || !self.is_fixable_on_server() {
             return self;
         }
@@ -213,7 +213,7 @@ impl FlowError {
             Self::FirstStart(error) => error.message(),
             Self::Database(failure) => failure.message.clone(),
             Self::Reported { peer, report } => redactable!("the source task at `{peer}` ended: {}", report.text),
-            Self::Refused(faults) => described(faults),
+            Self::Refused(faults) => format_faults(faults),
             Self::Died { reason } => redactable!("the task died: {}", reason),
             other => other.to_string().into(),
         }
@@ -267,13 +267,13 @@ impl FlowError {
     /// peer, because each peer has its own secrets.
     pub fn sink_report(&self, peer: &str, at: String) -> ErrorReport {
         let mut report = self.report(at);
-        if self.is_about_own_secret() {
+        if self.is_local_secret_error() {
             report.edit_text(|text| format!("the sink task at `{peer}` ended: {text}"));
         }
         report
     }
 
-    fn is_about_own_secret(&self) -> bool {
+    fn is_local_secret_error(&self) -> bool {
         match self {
             Self::FirstStart(error) => error.is_about_own_secret(),
             Self::Database(failure) => matches!(
@@ -294,7 +294,7 @@ impl FlowError {
             Self::Reported { peer, report } => {
                 Some(redactable!("the source task at `{peer}` ended: {}", report.summary.as_ref()?))
             }
-            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(described(&faults[0].clone().into())),
+            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(format_faults(&faults[0].clone().into())),
             _ => None,
         }
     }
@@ -318,7 +318,7 @@ impl FlowError {
 }
 
 /// Formats all faults on one line.
-fn described(faults: &Faults) -> Redactable {
+fn format_faults(faults: &Faults) -> Redactable {
     joined(faults, |fault| {
         let Fault { object, expected, .. } = fault;
         if expected.is_empty() {
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_source_reported_keeps_its_class_code_and_fix() {
+    fn source_error_keeps_class_code_and_fix() {
         let report = ErrorReport {
             at: "2026-01-01T00:00:00Z".into(),
             ..ErrorReport::fatal(ErrorCode::UnexpectedServerReply, "binlog purged", "copy again")
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_every_fault_and_every_fix() {
+    fn refusal_names_every_fault_and_every_fix() {
         let fault = |object: &str| Fault::new(ErrorCode::GtidMode, object, "OFF", "ON", format!("SET {object} = ON"));
         let error = FlowError::Refused(Faults(vec![fault("a"), fault("b")]));
         let report = error.report(String::new());
@@ -367,14 +367,14 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_compares_nothing_has_no_found_and_expected() {
+    fn plain_fault_omits_found_and_expected() {
         let fault = Fault::new(ErrorCode::SecretMissing, "database a:1", "no password", "", "set it");
         let report = FlowError::Refused(Faults(vec![fault])).report(String::new());
         assert_eq!(report.text.as_str(), "database a:1: no password");
     }
 
     #[test]
-    fn a_missing_secret_names_the_peer_of_the_sink_task() {
+    fn missing_secret_names_the_peer_of_the_sink_task() {
         let text = |code: ErrorCode| {
             let error = FlowError::Database(Box::new(DatabaseFailure {
                 code,
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_link_is_tried_again() {
+    fn link_failure_is_retried() {
         assert_eq!(
             FlowError::Silent {
                 limit: Duration::from_secs(5)

@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use crate::core::json::diff;
 use crate::core::json::text;
-use crate::core::json::tree::{JsonTree, normal};
+use crate::core::json::tree::{JsonTree, normal_form};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::source::binlog::fuzz_entry::changes_in;
 use crate::wire::batch::decode_batch;
@@ -108,10 +108,10 @@ pub(super) fn jsonb(data: &[u8]) {
     if let Ok(text) = tree.to_text() {
         // Parse the document the way the copy does: from its JSON text, plus type letters that supply the value types which the
         // text lacks. Errors are allowed, because a corrupt value may not match its type.
-        let _ = text::parse(text.as_bytes(), text::letters(&tree).as_bytes());
+        let _ = text::parse(text.as_bytes(), text::type_codes(&tree).as_bytes());
     }
-    if let Ok(one) = normal(data) {
-        assert_eq!(normal(&one), Ok(one.clone()), "the normal form is its own");
+    if let Ok(one) = normal_form(data) {
+        assert_eq!(normal_form(&one), Ok(one.clone()), "the normal form is its own");
     }
 }
 
@@ -120,13 +120,17 @@ pub(super) fn jsonb(data: &[u8]) {
 pub(super) fn gtid(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let (one, other) = text.split_once('|').unwrap_or((text, ""));
-    if let Ok(gtid) = Gtid::parse(one) {
-        assert_eq!(Gtid::parse(&gtid.to_string()), Ok(gtid), "a GTID prints as itself");
+    if let Ok(gtid) = TransactionId::parse(one) {
+        assert_eq!(TransactionId::parse(&gtid.to_string()), Ok(gtid), "a GTID prints as itself");
     }
-    let (Ok(one), Ok(other)) = (GtidSet::parse(one), GtidSet::parse(other)) else {
+    let (Ok(one), Ok(other)) = (TransactionSet::parse(one), TransactionSet::parse(other)) else {
         return;
     };
-    assert_eq!(GtidSet::parse(&one.to_string()).as_ref(), Ok(&one), "a set prints as itself");
+    assert_eq!(
+        TransactionSet::parse(&one.to_string()).as_ref(),
+        Ok(&one),
+        "a set prints as itself"
+    );
     let mut both = one.clone();
     both.union(&other);
     assert!(

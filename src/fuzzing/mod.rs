@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn no_mutation_of_a_seed_breaks_a_target() {
+    fn mutated_seeds_never_panic() {
         for (name, target) in TARGETS {
             let files = std::fs::read_dir(format!("{}/fuzz/seeds/{name}", env!("CARGO_MANIFEST_DIR"))).expect(name);
             let mut seeds = Vec::from_iter(files.map(|file| std::fs::read(file.unwrap().path()).unwrap()));

@@ -10,7 +10,7 @@ use crate::core::job::merge::{effective, merge};
 use crate::core::job::operations::{self, Actor};
 use crate::core::job::record::HoldKind;
 use crate::core::record_admission::admit;
-use crate::core::sql::token::Reading;
+use crate::core::sql::token::ParseMode;
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::schema::TableName;
 use crate::core::table::{definition, difference};
@@ -20,7 +20,7 @@ use crate::core::table::{definition, difference};
 pub(super) fn ddl(data: &[u8]) {
     let Some((&mode, text)) = data.split_first() else { return };
     // ANSI_QUOTES is 4, NO_BACKSLASH_ESCAPES 0x10_0000; utf8mb4 is 45, gbk 28, sjis 13, latin1 8, binary 63.
-    let reading = Reading {
+    let reading = ParseMode {
         sql_mode: u64::from(mode & 1) * 4 + u64::from(mode & 2) * 0x8_0000,
         client_collation: [45, 28, 13, 8, 63, 255, 0, 33][usize::from(mode >> 2) % 8],
     };
@@ -52,7 +52,7 @@ pub(super) fn definition(data: &[u8]) {
         definition::labels(sql),
     );
     let _ = (
-        definition::speaking_of(sql, &["at"]),
+        definition::dependent_expressions(sql, &["at"]),
         definition::literal_default(sql, "e"),
         definition::with_plain_columns(sql, &["g".into()]),
     );
@@ -65,7 +65,7 @@ pub(super) fn definition(data: &[u8]) {
 
 pub(super) fn job(data: &[u8]) {
     if let Ok(spec) = parse_job(&String::from_utf8_lossy(data)) {
-        let _ = JobGrants::of(&spec);
+        let _ = JobGrants::new(&spec);
         let stored = serde_json::to_value(&spec).expect("a job has only text keys");
         assert_eq!(serde_json::from_value(stored).ok(), Some(spec), "a job is stored as itself");
     }
@@ -103,9 +103,9 @@ pub(super) fn tokens(data: &[u8]) {
     };
     let mut own = TokenTable::default();
     own.merge(theirs.clone(), 0);
-    for name in Vec::from_iter(own.living().map(|(name, _)| name.to_owned())) {
+    for name in Vec::from_iter(own.active().map(|(name, _)| name.to_owned())) {
         let _ = own.remove(&name, "", "");
     }
     own.merge(theirs, 0);
-    assert_eq!(own.living().count(), 0);
+    assert_eq!(own.active().count(), 0);
 }

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_linux_machine_has_all_its_facts() {
+    fn detects_all_linux_attributes() {
         let found = fingerprint(IpAddr::from([10, 0, 0, 1]));
         for key in [
             "cpu.arch",
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_files_give_no_fact_instead_of_a_wrong_one() {
+    fn malformed_files_yield_no_attribute() {
         assert_eq!(total_bytes("MemFree: 1 kB\nMemTotal:       8 kB\n"), Some("8192".into()));
         assert_eq!(total_bytes("MemTotal: many kB"), None);
         let release = "PRETTY_NAME=\"x\"\nID_LIKE=debian\nID=ubuntu\nVERSION_ID=\"22.04\"\n";

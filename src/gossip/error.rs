@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::transport::error::TransportError;
@@ -53,16 +52,6 @@ pub enum GossipError {
 }
 
 impl GossipError {
-    /// Returns how to handle the error: a failed exchange is retried, whereas an oversized fact needs an operator.
-    pub fn disposition(&self) -> Disposition {
-        match self {
-            Self::Protocol { .. } | Self::Silent { .. } | Self::Transport(_) => Disposition::Retry,
-            Self::ValueTooLong { .. } | Self::BadKey { .. } | Self::TotalTooLong { .. } | Self::TableTooLong { .. } => {
-                Disposition::Fatal
-            }
-        }
-    }
-
     pub fn fault(&self) -> Fault {
         match self {
             Self::ValueTooLong { key, found, expected } => Fault::new(

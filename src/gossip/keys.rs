@@ -45,11 +45,11 @@ const FORGOTTEN: &str = "forgotten";
 const TASK: &str = "task.";
 
 /// Peers removed with `peer node forget`, each with its latest forget request. When merging, the greater request wins.
-pub type ForgottenPeers = BTreeMap<NodeId, ForgetOrder>;
+pub type ForgottenPeers = BTreeMap<NodeId, ForgetRequest>;
 
 /// An operator's request to remove a peer from the member list (`peer node forget`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ForgetOrder(
+pub struct ForgetRequest(
     /// The last generation that the request covers. A later generation counts as a new peer.
     pub Generation,
     /// When the request was made, in milliseconds since 1970. If the peer is seen alive afterwards, a new request is needed to
@@ -77,9 +77,9 @@ pub struct Profile {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leaving {
+pub enum Departure {
     /// The peer is leaving permanently.
-    ForGood,
+    Permanent,
     /// The peer is stopping because of a signal or an error, without an operator having taken it out of service.
     Unplanned,
     /// The peer will restart immediately, for example for an upgrade.
@@ -102,7 +102,7 @@ pub enum Fact {
     /// Maximum number of tasks that the peer accepts.
     Capacity(u32),
     Draining(bool),
-    Leaving(Leaving),
+    Leaving(Departure),
     /// Addresses of the databases that the peer reached recently. `core::placement::reach` limits their number.
     Reach(BTreeSet<String>),
     /// Fingerprint of the peer's cluster key. It shows which peers have loaded a rotated key.
@@ -127,7 +127,7 @@ pub struct PublishedFacts {
     /// Maximum number of tasks that the peer accepts.
     pub capacity: u32,
     pub is_draining: bool,
-    pub leaving: Option<Leaving>,
+    pub leaving: Option<Departure>,
     /// Addresses of the databases that the peer reached recently.
     pub reach: BTreeSet<String>,
     /// Fingerprint of the peer's cluster key. Empty if none was published.
@@ -187,20 +187,20 @@ impl Fact {
     }
 }
 
-impl Leaving {
+impl Departure {
     /// Returns whether the peer is leaving without an announced restart.
     pub fn is_final(self) -> bool {
         self != Self::Restart
     }
 
-    /// Returns `Restart` if `is_restart` is true, and `ForGood` otherwise.
+    /// Returns `Restart` if `is_restart` is true, and `Permanent` otherwise.
     pub fn of(is_restart: bool) -> Self {
-        if is_restart { Self::Restart } else { Self::ForGood }
+        if is_restart { Self::Restart } else { Self::Permanent }
     }
 
     fn as_str(self) -> &'static str {
         match self {
-            Self::ForGood => "left",
+            Self::Permanent => "left",
             Self::Unplanned => "unplanned",
             Self::Restart => "restart",
         }
@@ -211,7 +211,7 @@ impl Leaving {
         [Self::Restart, Self::Unplanned]
             .into_iter()
             .find(|known| known.as_str() == text)
-            .unwrap_or(Self::ForGood)
+            .unwrap_or(Self::Permanent)
     }
 }
 
@@ -282,7 +282,7 @@ pub fn decode(pairs: &BTreeMap<String, String>) -> Option<PublishedFacts> {
         profile,
         capacity: pairs.get(CAPACITY)?.parse().unwrap_or_default(),
         is_draining: pairs.get(DRAINING).is_some_and(|value| value == "true"),
-        leaving: pairs.get(LEAVING).map(|text| Leaving::parse(text)),
+        leaving: pairs.get(LEAVING).map(|text| Departure::parse(text)),
         reach: pairs
             .get(REACH)
             .and_then(|json| serde_json::from_str(json).ok())
@@ -338,16 +338,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_publishes_is_read_back() {
+    fn published_facts_round_trip() {
         let facts = [
             Fact::Capacity(32),
             Fact::Draining(true),
-            Fact::Leaving(Leaving::Restart),
+            Fact::Leaving(Departure::Restart),
             Fact::Reach(["10.0.0.9:3306".to_owned()].into()),
             Fact::ClusterKey("12ab".into()),
             Fact::HasPeerKey(true),
             Fact::TableRoot("ab".into()),
-            Fact::Forgotten([(NodeId("gone".into()), ForgetOrder(Generation(3), 7))].into()),
+            Fact::Forgotten([(NodeId("gone".into()), ForgetRequest(Generation(3), 7))].into()),
             Fact::Tasks(TaskCounts { source: 1, sink: 2 }),
             Fact::Task(task("a-b_c", Task::Sink)),
             Fact::Task(task("a-b_c", Task::Source)),
@@ -360,12 +360,12 @@ mod tests {
                 profile: profile(),
                 capacity: 32,
                 is_draining: true,
-                leaving: Some(Leaving::Restart),
+                leaving: Some(Departure::Restart),
                 reach: ["10.0.0.9:3306".to_owned()].into(),
                 cluster_key: "12ab".into(),
                 has_peer_key: true,
                 table_root: Some("ab".into()),
-                forgotten: [(NodeId("gone".into()), ForgetOrder(Generation(3), 7))].into(),
+                forgotten: [(NodeId("gone".into()), ForgetRequest(Generation(3), 7))].into(),
                 access_root: None,
                 counts: TaskCounts { source: 1, sink: 2 },
                 tasks: vec![task("a-b_c", Task::Sink), task("a-b_c", Task::Source)],
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_in_parts_is_not_a_peer_yet() {
+    fn incomplete_profile_is_ignored() {
         let mut whole = profile().encode();
         whole.extend([Fact::Capacity(1).encode()]);
         assert!(decode(&whole).is_some());
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_of_a_newer_version_do_no_harm() {
+    fn unknown_keys_and_values_are_ignored() {
         let mut pairs = profile().encode();
         for (key, value) in [
             ("capacity", "many"),
@@ -403,11 +403,11 @@ mod tests {
             (facts.capacity, facts.counts, facts.tasks.len()),
             (0, TaskCounts::default(), 0)
         );
-        assert_eq!(facts.leaving, Some(Leaving::ForGood));
+        assert_eq!(facts.leaving, Some(Departure::Permanent));
     }
 
     #[test]
-    fn a_brief_travels_as_plain_json() {
+    fn brief_is_encoded_as_json() {
         let (key, value) = Fact::Task(task("orders", Task::Sink)).encode();
         assert_eq!(key, "task.orders.sink");
         assert_eq!(
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_whose_brief_is_unreadable_is_still_listed() {
+    fn task_whose_brief_is_unreadable_is_still_listed() {
         let mut pairs = profile().encode();
         pairs.extend([Fact::Capacity(1).encode()]);
         pairs.insert("task.orders.sink".into(), r#"{"phase":"future"}"#.into());
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gossip_cannot_carry_is_refused() {
+    fn invalid_keys_and_values_are_rejected() {
         assert!(check("meta", &"x".repeat(VALUE_BYTES_MAX)).is_ok());
         assert!(check("meta", &"x".repeat(VALUE_BYTES_MAX + 1)).is_err());
         assert!(check("task.a.sink", &"x".repeat(TASK_BYTES_MAX + 1)).is_err());

@@ -16,14 +16,14 @@ const PERIOD: Duration = Duration::from_millis(500);
 const LATE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Late {
+pub struct LateTicks {
     /// Number of late ticks since startup. Readers use it to detect a new late tick.
     pub times: u64,
     pub late_ms: u64,
 }
 
 /// Reports late ticks until cancelled.
-pub(crate) async fn watch_lateness(report: watch::Sender<Late>, cancel: CancellationToken) {
+pub(crate) async fn watch_lateness(report: watch::Sender<LateTicks>, cancel: CancellationToken) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = Instant::now();
@@ -38,7 +38,7 @@ pub(crate) async fn watch_lateness(report: watch::Sender<Late>, cancel: Cancella
             let late_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
             tracing::warn!(lag_ms = late_ms, "this peer's process was stalled or suspended");
             report.send_modify(|state| {
-                *state = Late {
+                *state = LateTicks {
                     times: state.times + 1,
                     late_ms,
                 };
@@ -52,8 +52,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_that_was_paused_says_so_once_and_for_how_long() {
-        let (sender, mut receiver) = watch::channel(Late::default());
+    async fn process_pause_is_reported_once_with_duration() {
+        let (sender, mut receiver) = watch::channel(LateTicks::default());
         let cancel = CancellationToken::new();
         let task = tokio::spawn(watch_lateness(sender, cancel.clone()));
         tokio::time::sleep(Duration::from_secs(5)).await;

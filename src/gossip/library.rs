@@ -18,7 +18,7 @@ use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
 use crate::core::member::Member;
 use crate::gossip::membership::{GOSSIP_COMPONENT, MembershipConfig, OwnFacts};
-use crate::gossip::socket::Carrier;
+use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
 use crate::telemetry::metrics::COMPONENT_FAILURES;
 use crate::transport::endpoint::Endpoint;
@@ -44,7 +44,7 @@ const CALL_PERIOD: Duration = Duration::from_secs(2);
 const RESTART_MIN: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(10);
 /// Timeout for the library's shutdown.
-const STOP_WITHIN: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Published {
     pub(super) roster: watch::Sender<Arc<Vec<Member>>>,
@@ -54,11 +54,11 @@ pub(super) struct Published {
     pub(super) original: watch::Sender<Arc<Option<SocketAddr>>>,
 }
 
-pub(super) struct Library {
+pub(super) struct GossipRunner {
     config: MembershipConfig,
     id: NodeId,
     address: SocketAddr,
-    carrier: Carrier,
+    transport: GossipTransport,
     own: Arc<OwnFacts>,
     published: Published,
     tracker: Tracker,
@@ -71,11 +71,11 @@ enum RunEnd {
     Failed(String),
 }
 
-impl Library {
+impl GossipRunner {
     pub(super) fn new(
         config: MembershipConfig,
         endpoint: &Endpoint,
-        carrier: Carrier,
+        transport: GossipTransport,
         own: Arc<OwnFacts>,
         published: Published,
     ) -> Self {
@@ -85,7 +85,7 @@ impl Library {
             config,
             id,
             address: endpoint.advertise_addr(),
-            carrier,
+            transport,
             own,
             published,
             started: Instant::now(),
@@ -108,7 +108,7 @@ impl Library {
                 RunEnd::Cancelled => return,
                 RunEnd::Failed(error) => tracing::error!(error, attempt = restarts, "gossip failed and is being restarted"),
             }
-            COMPONENT_FAILURES.of(GOSSIP_COMPONENT).increment(1);
+            COMPONENT_FAILURES.with_label(GOSSIP_COMPONENT).increment(1);
             self.published.is_restarting.send_replace(true);
             if began.elapsed() > RESTART_MAX {
                 pause = RESTART_MIN;
@@ -130,7 +130,7 @@ impl Library {
         cancel: &CancellationToken,
     ) -> RunEnd {
         let pairs = self.own.pairs().into_iter().collect();
-        let handle = match spawn_chitchat(self.settings(restarts, seeds), pairs, &self.carrier).await {
+        let handle = match spawn_chitchat(self.settings(restarts, seeds), pairs, &self.transport).await {
             Ok(handle) => handle,
             Err(error) => return RunEnd::Failed(error.to_string()),
         };
@@ -146,7 +146,7 @@ impl Library {
             tokio::select! {
                 () = cancel.cancelled() => {
                     // The timeout is ignored, because an incomplete shutdown loses only packets in flight.
-                    let _ = timeout(STOP_WITHIN, handle.shutdown()).await;
+                    let _ = timeout(STOP_TIMEOUT, handle.shutdown()).await;
                     return RunEnd::Cancelled;
                 }
                 result = &mut ended => {
@@ -160,8 +160,8 @@ impl Library {
                     self.poll_members(&handle).await;
                 }
                 _ = polls.tick() => self.poll_members(&handle).await,
-                _ = calls.tick() => self.call(&handle, &resolved.borrow()),
-                Ok(()) = resolved.changed() => self.call(&handle, &resolved.borrow_and_update()),
+                _ = calls.tick() => self.contact_peers(&handle, &resolved.borrow()),
+                Ok(()) = resolved.changed() => self.contact_peers(&handle, &resolved.borrow_and_update()),
             }
         }
     }
@@ -204,7 +204,7 @@ impl Library {
     }
 
     /// Gossips with one resolved seed and one silent peer, each chosen round-robin.
-    fn call(&mut self, handle: &ChitchatHandle, resolved: &[SocketAddr]) {
+    fn contact_peers(&mut self, handle: &ChitchatHandle, resolved: &[SocketAddr]) {
         let silent = self.tracker.silent_addresses();
         for addresses in [resolved, silent.as_slice()] {
             if let Some(address) = addresses.get(self.calls % addresses.len().max(1)) {

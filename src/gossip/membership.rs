@@ -20,11 +20,11 @@ use crate::core::ids::{Generation, JobName, NodeId};
 use crate::core::job::spec::Task;
 use crate::core::member::Member;
 use crate::gossip::error::GossipError;
-use crate::gossip::keys::{self, FORGOTTEN_MAX, Fact, ForgetOrder, ForgottenPeers, Leaving, Profile};
-use crate::gossip::lateness::{self, Late};
-use crate::gossip::library::{Library, Published};
+use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers, Profile};
+use crate::gossip::lateness::{self, LateTicks};
+use crate::gossip::library::{GossipRunner, Published};
 use crate::gossip::seeds;
-use crate::gossip::socket::Carrier;
+use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::PeerFacts;
 use crate::transport::endpoint::{Endpoint, IncomingStream};
 
@@ -37,10 +37,10 @@ pub(crate) const GOSSIP_COMPONENT: &str = "gossip";
 
 /// How long to wait for a leave announcement to spread. This covers two gossip rounds, in which the announcement reaches six
 /// peers directly, and they pass it on to the rest.
-const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for the gossip tasks to stop at shutdown. They all stop when cancelled, so a timeout indicates a bug.
-const STOP_WITHIN: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This peer's gossip settings and seeds. The id and address come from the endpoint, because a peer publishes only under the id
 /// in its certificate.
@@ -70,10 +70,10 @@ struct Shared {
     roster: watch::Receiver<Arc<Vec<Member>>>,
     facts: watch::Receiver<Arc<Vec<PeerFacts>>>,
     heartbeats: watch::Receiver<Arc<BTreeMap<NodeId, u64>>>,
-    late: watch::Receiver<Late>,
+    late: watch::Receiver<LateTicks>,
     is_restarting: watch::Receiver<bool>,
     original: watch::Receiver<Arc<Option<SocketAddr>>>,
-    carrier: Carrier,
+    transport: GossipTransport,
     cancel: CancellationToken,
     ended: CancellationToken,
     tasks: TaskTracker,
@@ -100,11 +100,11 @@ impl Membership {
             let guard = ended.clone().drop_guard();
             tasks.spawn(task.map(move |()| drop(guard)));
         };
-        let carrier = Carrier::new(endpoint.clone(), cancel.clone());
+        let transport = GossipTransport::new(endpoint.clone(), cancel.clone());
         let (roster_sender, roster) = watch::channel(Arc::default());
         let (facts_sender, facts) = watch::channel(Arc::default());
         let (heartbeats_sender, heartbeats) = watch::channel(Arc::default());
-        let (late_sender, late) = watch::channel(Late::default());
+        let (late_sender, late) = watch::channel(LateTicks::default());
         let (restarting_sender, is_restarting) = watch::channel(false);
         let (original_sender, original) = watch::channel(Arc::default());
         let (resolved_sender, resolved) = watch::channel(Vec::new());
@@ -118,7 +118,7 @@ impl Membership {
             is_restarting: restarting_sender,
             original: original_sender,
         };
-        let library = Library::new(config, &endpoint, carrier.clone(), Arc::clone(&own), published);
+        let library = GossipRunner::new(config, &endpoint, transport.clone(), Arc::clone(&own), published);
         spawn(library.supervise(addresses, resolved, cancel.clone()).boxed());
         tasks.close();
         let shared = Shared {
@@ -129,7 +129,7 @@ impl Membership {
             late,
             is_restarting,
             original,
-            carrier,
+            transport,
             cancel,
             ended,
             tasks,
@@ -167,7 +167,7 @@ impl Membership {
     }
 
     pub fn feed(&self, incoming: IncomingStream) {
-        self.shared.carrier.feed(incoming);
+        self.shared.transport.feed(incoming);
     }
 
     /// Subscribes to the roster: this peer first, then the others sorted by id. It is empty until the first poll, which happens
@@ -187,7 +187,7 @@ impl Membership {
     }
 
     /// Subscribes to reports that this peer's own process was paused or starved of CPU.
-    pub fn late(&self) -> watch::Receiver<Late> {
+    pub fn late(&self) -> watch::Receiver<LateTicks> {
         self.shared.late.clone()
     }
 
@@ -211,7 +211,7 @@ impl Membership {
     /// given generation and earlier ones. `now_ms` is the wall clock in milliseconds since 1970. Fails if the list exceeds the
     /// gossip limits.
     pub fn forget(&self, gone: impl Iterator<Item = (NodeId, Generation)>, now_ms: u64) -> Result<(), GossipError> {
-        let gone: ForgottenPeers = gone.map(|(id, start)| (id, ForgetOrder(start, now_ms))).collect();
+        let gone: ForgottenPeers = gone.map(|(id, start)| (id, ForgetRequest(start, now_ms))).collect();
         let own = self.shared.own.pairs();
         let mut forgotten = keys::decode(&own).map(|own| own.forgotten).unwrap_or_default();
         // Make room by dropping the oldest forget requests, which the other peers have received by now.
@@ -232,10 +232,10 @@ impl Membership {
 
     /// Announces that this peer is leaving, and waits a second for that to spread. Gossip continues until
     /// [`Membership::shutdown`].
-    pub async fn leave(&self, leaving: Leaving) -> Result<(), GossipError> {
+    pub async fn leave(&self, leaving: Departure) -> Result<(), GossipError> {
         self.set(&Fact::Leaving(leaving))?;
         // The announcement is not acknowledged. A peer that misses it detects the departure by timeout, after three seconds.
-        sleep(LEAVE_WITHIN).await;
+        sleep(LEAVE_TIMEOUT).await;
         Ok(())
     }
 
@@ -244,9 +244,9 @@ impl Membership {
         self.shared.cancel.cancel();
         let ended = async {
             self.shared.tasks.wait().await;
-            self.shared.carrier.ended().await;
+            self.shared.transport.ended().await;
         };
-        if timeout(STOP_WITHIN, ended).await.is_err() {
+        if timeout(STOP_TIMEOUT, ended).await.is_err() {
             tracing::warn!("gossip did not stop in time");
         }
     }
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fact_that_is_refused_leaves_the_old_ones_as_they_were() {
+    fn rejected_fact_leaves_others_unchanged() {
         let own = OwnFacts::default();
         own.edit(|pairs| pairs.extend([Fact::Capacity(3).encode()])).unwrap();
         let before = own.pairs();

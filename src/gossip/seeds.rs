@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Interval at which all seed host names are resolved.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(10);
-const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses used per host name. A name for a whole site may resolve to several.
 const PER_NAME_MAX: usize = 16;
 
@@ -55,7 +55,7 @@ pub(crate) async fn resolve(names: Vec<String>, resolved: watch::Sender<Vec<Sock
 async fn lookup_all(names: &[String]) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
     for name in names {
-        match timeout(RESOLVE_WITHIN, lookup_host(name.as_str())).await {
+        match timeout(RESOLVE_TIMEOUT, lookup_host(name.as_str())).await {
             Ok(Ok(found)) => addresses.extend(found.take(PER_NAME_MAX)),
             Ok(Err(error)) => tracing::warn!(address = name, %error, "cannot resolve seed name"),
             Err(_) => tracing::warn!(address = name, "timed out resolving seed name"),
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_becomes_addresses() {
+    async fn resolves_host_names() {
         let (sender, mut receiver) = watch::channel(Vec::new());
         let cancel = CancellationToken::new();
         let task = tokio::spawn(resolve(vec!["localhost:7700".into()], sender, cancel.clone()));

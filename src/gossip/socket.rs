@@ -37,17 +37,17 @@ const READERS_PER_PEER_MAX: usize = 4;
 /// An outbound queue and its stream are closed after this long without a packet.
 const OUTBOUND_IDLE: Duration = Duration::from_secs(60);
 /// Timeout for sending one packet.
-const SEND_WITHIN: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request packet may go unanswered before the stream is reopened. A peer that was killed and restarted at the same
 /// address needs a new connection, and QUIC takes 15 s to detect that the old one is dead.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Initial and maximum backoff after a stream could not be opened.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const DELAY_MIN: Duration = Duration::from_millis(250);
+const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The library's transport over our endpoint. Clones share queues and tasks.
 #[derive(Clone)]
-pub(crate) struct Carrier {
+pub(crate) struct GossipTransport {
     shared: Arc<Shared>,
 }
 
@@ -74,7 +74,7 @@ struct Packet {
     asks: bool,
 }
 
-impl Carrier {
+impl GossipTransport {
     pub(crate) fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
         let (inbound, received) = mpsc::channel(INBOUND_PACKETS_MAX);
         let own = endpoint.advertise_addr();
@@ -219,7 +219,7 @@ enum StreamEnd {
 
 impl OutboundTask {
     async fn run(mut self) {
-        let mut pause = PAUSE_MIN;
+        let mut pause = DELAY_MIN;
         loop {
             let Some(packet) = self.next().await else { return };
             let opened = self.shared.endpoint.open(self.to, StreamKind::Gossip).await;
@@ -230,13 +230,13 @@ impl OutboundTask {
                         return;
                     }
                     if self.received_ms.load(Ordering::Relaxed) > opened_ms {
-                        pause = PAUSE_MIN;
+                        pause = DELAY_MIN;
                     }
                 }
                 Err(error) => tracing::debug!(%error, address = %self.to, "cannot open gossip stream"),
             }
             sleep(pause).await;
-            pause = Backoff::doubling(PAUSE_MIN, PAUSE_MAX).after(pause);
+            pause = Backoff::doubling(DELAY_MIN, DELAY_MAX).after(pause);
             while self.packets.try_recv().is_ok() {} // digests of before the pause
         }
     }
@@ -250,7 +250,7 @@ impl OutboundTask {
             asked_ms = asked_ms.filter(|asked| received_ms < *asked);
             if packet.asks {
                 let waited_ms = now_ms - *asked_ms.get_or_insert(now_ms);
-                if u128::from(waited_ms) > ANSWER_WITHIN.as_millis() {
+                if u128::from(waited_ms) > RESPONSE_TIMEOUT.as_millis() {
                     return StreamEnd::Lost;
                 }
             }
@@ -258,7 +258,7 @@ impl OutboundTask {
                 bytes: packet.bytes,
                 from: self.shared.own.to_string(),
             };
-            match timeout(SEND_WITHIN, stream.send(&message)).await {
+            match timeout(SEND_TIMEOUT, stream.send(&message)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) | Err(_) => return StreamEnd::Lost,
             }
@@ -285,23 +285,23 @@ impl OutboundTask {
 }
 
 /// The socket for one run of the gossip library. The inbound queue outlives it, and is reused after a library restart.
-struct CarrierSocket {
+struct GossipSocket {
     shared: Arc<Shared>,
 }
 
 // The library declares these methods with `async_trait`. They are expanded by hand to avoid a macro dependency for three methods.
-impl Transport for Carrier {
+impl Transport for GossipTransport {
     fn open<'a, 'f>(&'a self, _listen: SocketAddr) -> BoxFuture<'f, anyhow::Result<Box<dyn Socket>>>
     where
         'a: 'f,
         Self: 'f,
     {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { Ok(Box::new(CarrierSocket { shared }) as Box<dyn Socket>) })
+        Box::pin(async move { Ok(Box::new(GossipSocket { shared }) as Box<dyn Socket>) })
     }
 }
 
-impl Socket for CarrierSocket {
+impl Socket for GossipSocket {
     fn send<'a, 'f>(&'a mut self, to: SocketAddr, message: ChitchatMessage) -> BoxFuture<'f, anyhow::Result<()>>
     where
         'a: 'f,

@@ -44,7 +44,7 @@ const JITTER_MS: u64 = 1_000;
 /// `FIRST_SYNC_MAX` has passed. Gossiped hashes are ignored, because they may be out of date. After that timeout, the
 /// synchronisation counts as done if at least one comparison succeeded, because the remaining peers are compared soon afterwards.
 /// Returns immediately if `expects_others` is false.
-async fn begin(
+async fn initial_sync(
     membership: &Membership,
     endpoint: &Endpoint,
     table: &dyn SharedJobTable,
@@ -111,7 +111,7 @@ pub async fn run(
     first_sync: watch::Sender<FirstSync>,
     cancel: CancellationToken,
 ) {
-    let begun = begin(&membership, &endpoint, table.as_ref(), expects_others, &first_sync);
+    let begun = initial_sync(&membership, &endpoint, table.as_ref(), expects_others, &first_sync);
     tokio::select! {
         () = cancel.cancelled() => return,
         () = begun => {}
@@ -150,7 +150,7 @@ pub async fn run(
                     table_sync::report(&peer, &synced);
                 }
                 // Warn, because a peer that cannot be synchronized runs outdated versions of jobs, and may be missing new jobs.
-                Err(error) if failures.is_to_be_reported(&peer) => {
+                Err(error) if failures.should_report(&peer) => {
                     let fault = error.fault();
                     tracing::warn!(%peer, error = %fault,
                         "job table synchronization failed: job changes do not propagate between these peers");
@@ -167,7 +167,7 @@ struct Failures(BTreeMap<NodeId, u32>);
 
 impl Failures {
     /// Counts a failure. Returns true for the third in a row, and then for every hundredth (about every ten minutes).
-    fn is_to_be_reported(&mut self, peer: &NodeId) -> bool {
+    fn should_report(&mut self, peer: &NodeId) -> bool {
         let count = self.0.entry(peer.clone()).or_default();
         *count += 1;
         *count % 100 == 3
@@ -203,13 +203,13 @@ impl Rounds {
     }
 
     /// Returns a pseudo-random number that differs between peers and between calls.
-    fn draw(&mut self) -> u64 {
+    fn random(&mut self) -> u64 {
         self.count += 1;
         hash64(&[self.own.0.as_bytes(), &self.count.to_be_bytes()])
     }
 
     fn pause(&mut self) -> Duration {
-        Duration::from_millis(ROUND_PERIOD_MS - JITTER_MS + self.draw() % (2 * JITTER_MS))
+        Duration::from_millis(ROUND_PERIOD_MS - JITTER_MS + self.random() % (2 * JITTER_MS))
     }
 
     /// Returns a live peer whose table differs. Peers that have not been compared since they appeared or reappeared come first.
@@ -232,7 +232,7 @@ impl Rounds {
             (true, true) => differing,
             (true, false) => return None,
         };
-        let at = self.draw() % u64::try_from(among.len()).unwrap_or(u64::MAX).max(1);
+        let at = self.random() % u64::try_from(among.len()).unwrap_or(u64::MAX).max(1);
         let peer = among.get(usize::try_from(at).ok()?)?;
         self.met.insert(peer.id.clone());
         Some((peer.id.clone(), peer.address))
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_peer_that_differs_is_asked_at_once_and_again_when_it_returns() {
+    fn new_or_returning_peer_is_synced_immediately() {
         use MemberState::{Alive, Dead};
         let mut rounds = Rounds::new(NodeId("own".into()));
         let peers = [peer("own", "x", Alive), peer("equal", "r", Alive), peer("other", "o", Alive)];
@@ -274,16 +274,16 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_cannot_be_compared_with_is_reported_but_not_each_time() {
+    fn sync_failure_logging_is_throttled() {
         let (mut failures, peer) = (Failures::default(), NodeId("other".into()));
-        let reported = (1..=300).filter(|_| failures.is_to_be_reported(&peer)).count();
+        let reported = (1..=300).filter(|_| failures.should_report(&peer)).count();
         assert_eq!(reported, 3);
         failures.forget(&peer);
-        assert!(!failures.is_to_be_reported(&peer), "a link may break once");
+        assert!(!failures.should_report(&peer), "a link may break once");
     }
 
     #[test]
-    fn rounds_stay_near_five_seconds_and_differ_between_peers() {
+    fn round_interval_is_jittered() {
         let mut a = Rounds::new(NodeId("a".into()));
         let mut b = Rounds::new(NodeId("b".into()));
         let (a, b): (Vec<_>, Vec<_>) = (0..20).map(|_| (a.pause(), b.pause())).unzip();

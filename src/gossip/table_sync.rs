@@ -32,14 +32,14 @@ pub const RECORDS_MAX: usize = 1_000_000;
 /// Maximum number of job names in one message. With their hashes, that is about 1.3 MB.
 const NAMES_PER_MESSAGE: usize = 10_000;
 /// Number of records serialized at a time. It bounds the memory needed to send a large table.
-const RECORDS_AT_ONCE: usize = 500;
+const RECORDS_PER_BATCH: usize = 500;
 /// Maximum number of peers that are pushed to concurrently.
 pub const FAN_OUT_MAX: usize = 16;
 /// Target size of a message of records. Even with one maximum-size record added, it is far below the 16 MiB limit of a data
 /// frame.
 const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Timeout for one message, including the time that the other peer spends merging.
-const STEP_WITHIN: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < crate::wire::frame::DATA_BYTES_MAX);
 
@@ -71,7 +71,7 @@ impl fmt::Display for BadRecord {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncStats {
     /// Records merged into this table.
     pub received: usize,
     pub sent: usize,
@@ -81,12 +81,12 @@ pub struct Synced {
 /// Sends records to all of `addrs`, up to `FAN_OUT_MAX` at a time. Returns the addresses that failed, with their errors; a later
 /// comparison repairs those tables.
 pub async fn push(endpoint: &Endpoint, addrs: &[SocketAddr], records: &[Vec<u8>]) -> Vec<(SocketAddr, GossipError)> {
-    let pushes: Vec<_> = addrs.iter().map(|addr| push_or_say(endpoint, *addr, records)).collect();
+    let pushes: Vec<_> = addrs.iter().map(|addr| push_or_log(endpoint, *addr, records)).collect();
     let failed = stream::iter(pushes).buffer_unordered(FAN_OUT_MAX);
     failed.filter_map(|failed| async { failed }).collect().await
 }
 
-async fn push_or_say(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) -> Option<(SocketAddr, GossipError)> {
+async fn push_or_log(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) -> Option<(SocketAddr, GossipError)> {
     push_one(endpoint, addr, records).await.err().map(|error| (addr, error))
 }
 
@@ -108,12 +108,12 @@ async fn push_one(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) ->
 }
 
 /// Compares tables with the peer at `addr` and repairs both.
-pub async fn compare(endpoint: &Endpoint, addr: SocketAddr, table: &dyn SharedJobTable) -> Result<Synced, GossipError> {
+pub async fn compare(endpoint: &Endpoint, addr: SocketAddr, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
     let mut stream = endpoint.open(addr, StreamKind::TableSync).await?;
     let root = TableSync::Root { hash: table.root_hash() };
     send(&mut stream, &root).await?;
     let Some(theirs) = receive_hashes(&mut stream).await? else {
-        return Ok(Synced::default());
+        return Ok(SyncStats::default());
     };
     let Difference { want, give } = difference(&table.hashes(), &theirs)?;
     let (part, last) = (|names| TableSync::WantPart { names }, |names| TableSync::Want { names });
@@ -127,10 +127,10 @@ pub async fn compare(endpoint: &Endpoint, addr: SocketAddr, table: &dyn SharedJo
 }
 
 /// Serves a `TableSync` stream that another peer opened for a comparison or a push.
-pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Result<Synced, GossipError> {
+pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
     let IncomingStream { peer, mut stream, .. } = incoming;
     let synced = match receive(&mut stream).await? {
-        TableSync::Root { hash } if hash == table.root_hash() => Synced::default(),
+        TableSync::Root { hash } if hash == table.root_hash() => SyncStats::default(),
         TableSync::Root { .. } => serve_difference(&mut stream, table).await?,
         first @ (TableSync::Records { .. } | TableSync::Done) => receive_records(&mut stream, table, Some(first)).await?,
         other => return Err(unexpected(&other, "Root or Records")),
@@ -141,7 +141,7 @@ pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Resu
     Ok(synced)
 }
 
-async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Result<Synced, GossipError> {
+async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
     let records = table.hashes();
     check_length(records.len())?;
     let (part, last) = (
@@ -209,13 +209,13 @@ async fn receive_wanted(stream: &mut Stream) -> Result<Vec<JobName>, GossipError
 /// Sends the records with these names in batches, and returns the number sent.
 async fn send_named(stream: &mut Stream, table: &dyn SharedJobTable, names: &[JobName]) -> Result<usize, GossipError> {
     let mut sent = 0;
-    for names in names.chunks(RECORDS_AT_ONCE) {
+    for names in names.chunks(RECORDS_PER_BATCH) {
         sent += send_records(stream, &table.records(names)).await?;
     }
     Ok(sent)
 }
 
-pub(super) fn report(peer: &NodeId, synced: &Synced) {
+pub(super) fn report(peer: &NodeId, synced: &SyncStats) {
     for bad in &synced.refused {
         tracing::warn!(%peer, error = %bad, "refused a job record from another peer");
     }
@@ -254,8 +254,8 @@ async fn receive_records(
     stream: &mut Stream,
     table: &dyn SharedJobTable,
     first: Option<TableSync>,
-) -> Result<Synced, GossipError> {
-    let mut synced = Synced::default();
+) -> Result<SyncStats, GossipError> {
+    let mut synced = SyncStats::default();
     let mut next = first;
     loop {
         let message = match next.take() {
@@ -327,16 +327,16 @@ fn unexpected(found: &TableSync, expected: &'static str) -> GossipError {
 }
 
 async fn send(stream: &mut Stream, message: &TableSync) -> Result<(), GossipError> {
-    timeout(STEP_WITHIN, stream.send(message)).await.map_err(|_| silent())??;
+    timeout(STEP_TIMEOUT, stream.send(message)).await.map_err(|_| timed_out())??;
     Ok(())
 }
 
 async fn receive(stream: &mut Stream) -> Result<TableSync, GossipError> {
-    Ok(timeout(STEP_WITHIN, stream.recv()).await.map_err(|_| silent())??)
+    Ok(timeout(STEP_TIMEOUT, stream.recv()).await.map_err(|_| timed_out())??)
 }
 
-fn silent() -> GossipError {
-    GossipError::Silent { after: STEP_WITHIN }
+fn timed_out() -> GossipError {
+    GossipError::Silent { after: STEP_TIMEOUT }
 }
 
 #[cfg(test)]
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_goes_both_ways_and_what_is_missing_one_way() {
+    fn exchanges_differing_and_missing_records() {
         let mine = table(&[("same", "1"), ("edited", "2"), ("mine", "3")]);
         let theirs = table(&[("edited", "9"), ("same", "1"), ("theirs", "4")]);
         let names = |names: &[&str]| names.iter().map(|name| JobName((*name).to_owned())).collect::<Vec<_>>();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_over_the_limit_is_refused() {
+    fn table_over_the_limit_is_refused() {
         assert!(matches!(check_length(RECORDS_MAX + 1), Err(GossipError::TableTooLong { .. })));
         assert!(check_length(RECORDS_MAX).is_ok());
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::core::ids::{Generation, NodeId};
 use crate::core::member::{Member, MemberState};
-use crate::gossip::keys::{self, ForgottenPeers, Leaving, PublishedFacts, TaskFact};
+use crate::gossip::keys::{self, Departure, ForgottenPeers, PublishedFacts, TaskFact};
 
 /// Gossip intervals without a heartbeat before a peer is marked suspect. Losing three rounds in a row by chance is rare.
 const SUSPECT_INTERVALS: u32 = 3;
@@ -48,7 +48,7 @@ pub struct PeerFacts {
     pub id: NodeId,
     pub address: SocketAddr,
     pub state: MemberState,
-    pub leaving: Option<Leaving>,
+    pub leaving: Option<Departure>,
     pub table_root: Option<String>,
     /// Hash of the peer's tokens and audit log state.
     pub access_root: Option<String>,
@@ -135,7 +135,7 @@ impl Tracker {
         for seen in all {
             let key = (seen.id.clone(), seen.generation);
             let entry = self.entries.entry(key).or_insert_with(|| Entry::first(&seen, now));
-            entry.take(&seen, now, &pairs);
+            entry.update(&seen, now, &pairs);
         }
         for entry in self.entries.values_mut().filter(|entry| !entry.is_seen) {
             entry.is_live = false;
@@ -158,7 +158,7 @@ impl Tracker {
             let order = self.forgotten.get(id).filter(|order| generation_of(*generation) <= order.0);
             // A peer that has left keeps sending heartbeats for a few seconds. Those heartbeats must not void the request.
             let published = entry.published.as_ref();
-            let has_left = published.is_some_and(|published| published.leaving.is_some_and(Leaving::is_final));
+            let has_left = published.is_some_and(|published| published.leaving.is_some_and(Departure::is_final));
             let is_live = entry.is_live && !has_left;
             entry.is_forgotten = order.is_some_and(|order| !is_live && order.1 > entry.outlived_order);
             if let Some(order) = order.filter(|_| is_live) {
@@ -172,7 +172,7 @@ impl Tracker {
     pub(crate) fn view(&self, now: Duration) -> View {
         let mut newest: BTreeMap<&NodeId, (u64, &Entry)> = BTreeMap::new();
         for ((id, generation), entry) in &self.entries {
-            if entry.published.is_some() && !entry.is_forgotten && (*id == self.own || !self.is_rumour(entry, now)) {
+            if entry.published.is_some() && !entry.is_forgotten && (*id == self.own || !self.is_unconfirmed(entry, now)) {
                 // Use the newest generation, unless it has ended while an older one is still alive. The older one is then the
                 // original, and the newer one was started from a copy of its `data_dir`.
                 let is_hidden = newest.get(id).is_some_and(|(_, older)| older.outlives(entry));
@@ -229,7 +229,7 @@ impl Tracker {
 
     /// Returns whether the entry is new and has never been seen alive. Its single heartbeat may be stale gossip about a peer that
     /// is long gone.
-    fn is_rumour(&self, entry: &Entry, now: Duration) -> bool {
+    fn is_unconfirmed(&self, entry: &Entry, now: Duration) -> bool {
         !entry.was_live && now.saturating_sub(entry.last_heartbeat) < self.interval * DEAD_INTERVALS
     }
 
@@ -320,7 +320,7 @@ impl Entry {
         }
     }
 
-    fn take(&mut self, seen: &GossipEntry, now: Duration, pairs: impl Fn(&GossipEntry) -> BTreeMap<String, String>) {
+    fn update(&mut self, seen: &GossipEntry, now: Duration, pairs: impl Fn(&GossipEntry) -> BTreeMap<String, String>) {
         self.is_seen = true;
         self.is_live = seen.is_live;
         self.was_live |= seen.is_live;
@@ -372,7 +372,7 @@ fn state_of(is_live: bool, silent: Duration, interval: Duration) -> MemberState 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::keys::{Fact, ForgetOrder, Profile};
+    use crate::gossip::keys::{Fact, ForgetRequest, Profile};
 
     const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_is_suspect_then_dead_and_its_own_entry_stays_first() {
+    fn silent_peer_becomes_suspect_then_dead() {
         use MemberState::{Alive, Dead, Suspect};
         let mut tracker = tracker();
         let own = seen("own", 1, 1, true);
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_shows_one_entry_with_the_newest_generation() {
+    fn restart_shows_one_entry_with_the_newest_generation() {
         let mut tracker = tracker();
         observe(&mut tracker, 0, &[seen("a", 1, 5, true)]);
         let both = [seen("a", 1, 5, false), seen("a", 2, 1, false)];
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_peer_is_hidden_behind_a_live_one_of_its_name() {
+    fn live_peer_hides_dead_peer_of_same_name() {
         let mut tracker = tracker();
         observe(&mut tracker, 0, &[seen("a1", 1, 1, true)]);
         let found = observe(&mut tracker, 9, &[seen("a1", 1, 1, false), seen("a2", 1, 1, true)]);
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_nobody_ever_heard_alive_is_shown_only_after_its_time_to_prove_it() {
+    fn unconfirmed_peer_is_listed_after_grace_period() {
         let mut tracker = tracker();
         let echo = [seen("gone", 1, 9, false)];
         assert_eq!(observe(&mut tracker, 0, &echo), []);
@@ -464,18 +464,18 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_announced_its_leave_has_left_at_once() {
+    fn announced_departure_is_immediate() {
         let mut tracker = tracker();
         let mut published = pairs("a");
-        published.extend([Fact::Leaving(Leaving::Restart).encode()]);
+        published.extend([Fact::Leaving(Departure::Restart).encode()]);
         tracker.observe(Duration::ZERO, [seen("a", 1, 1, true)], |_| published.clone());
         let view = tracker.view(Duration::ZERO);
         assert_eq!(view.roster[0].state, MemberState::Left);
-        assert_eq!(view.facts[0].leaving, Some(Leaving::Restart));
+        assert_eq!(view.facts[0].leaving, Some(Departure::Restart));
     }
 
     #[test]
-    fn a_database_that_a_peer_reaches_is_an_attribute_of_it() {
+    fn reachable_databases_become_attributes() {
         let mut tracker = tracker();
         let mut published = pairs("a");
         published.extend([Fact::Reach(["db:3306".to_owned()].into()).encode()]);
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_is_kept_for_a_day_after_the_library_forgot_it() {
+    fn silent_peer_is_retained_for_one_day() {
         let mut tracker = tracker();
         observe(&mut tracker, 0, &[seen("a", 1, 1, true)]);
         assert_eq!(observe(&mut tracker, 80_000, &[]), [("a".into(), 1, MemberState::Dead)]);
@@ -494,13 +494,13 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_peer_is_off_the_list_until_it_answers() {
+    fn forgotten_peer_is_hidden_until_it_responds() {
         let mut tracker = tracker();
         let mut is_listed = |at, heartbeat, is_live, ordered_at: u64| {
             let facts = move |entry: &GossipEntry| {
                 let mut facts = pairs(&entry.id.0);
                 if ordered_at > 0 && entry.id.0 == "b" {
-                    let order = ForgetOrder(Generation(3), ordered_at);
+                    let order = ForgetRequest(Generation(3), ordered_at);
                     facts.extend([Fact::Forgotten([(NodeId("a".into()), order)].into()).encode()]);
                 }
                 facts
@@ -521,13 +521,13 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_has_left_is_forgotten_at_once_though_it_still_sends() {
+    fn departed_peer_stays_forgotten_despite_heartbeats() {
         let mut tracker = tracker();
-        let order = ForgetOrder(Generation(3), 1);
+        let order = ForgetRequest(Generation(3), 1);
         let facts = |entry: &GossipEntry| {
             let mut facts = pairs(&entry.id.0);
             facts.extend([match entry.id.0.as_str() {
-                "a" => Fact::Leaving(Leaving::ForGood).encode(),
+                "a" => Fact::Leaving(Departure::Permanent).encode(),
                 _ => Fact::Forgotten([(NodeId("a".into()), order)].into()).encode(),
             }]);
             facts
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn the_library_may_start_again_within_one_start_of_the_peer() {
+    fn gossip_restart_keeps_peer_generation() {
         assert!(library_generation(Generation(3), 1) > library_generation(Generation(3), 0));
         assert!(library_generation(Generation(4), 0) > library_generation(Generation(3), u16::MAX));
         assert_eq!(generation_of(library_generation(Generation(3), 9)), Generation(3));

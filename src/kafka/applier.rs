@@ -10,14 +10,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::format::record::{ChunkPlace, RecordSource, SchemaEvent};
+use crate::core::format::record::{ChunkPosition, RecordSource, SchemaEvent};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy};
 use crate::core::job::status::LargeTransaction;
 use crate::core::kafka::split::ChangeCounts;
-use crate::core::kafka::table_changes::{after_ddl, after_scope_change, changes_keys, concerned_tables};
+use crate::core::kafka::table_changes::{affected_tables, after_ddl, after_scope_change, changes_keys};
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -25,7 +25,7 @@ use crate::core::stream::schema_change::{Ddl, DdlKind, DdlResolution, DdlStep};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::flow::sink::meter::Committed;
-use crate::flow::sink::receiver::Arrived;
+use crate::flow::sink::receiver::ReceivedItem;
 use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
 use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::error::KafkaError;
@@ -39,12 +39,12 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between progress commits. They are suspended while a keyless table is copied or an unsplit transaction is written.
 /// Peers that can reach only Kafka use these commits as the owner's heartbeat, and wait 4 s for one.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Size in bytes at which part of a large transaction is committed (an estimate). Until that commit, `read_committed` consumers
 /// of the affected partitions are blocked.
 const PART_BYTES: u64 = 64 << 20;
 /// Number of a chunk's rows that are encoded at once. With embedded schemas, a record can be a hundred times the size of its row.
-const ROWS_AT_ONCE: usize = 128;
+const ROWS_PER_BATCH: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct KafkaApplier<'a> {
@@ -69,7 +69,7 @@ pub(super) struct KafkaApplier<'a> {
 /// The items received since the last commit.
 #[derive(Debug, Default)]
 struct OpenGroup {
-    gtids: GtidSet,
+    gtids: TransactionSet,
     fingerprint: Fingerprint,
     /// The binary log position after the group's last transaction; `None` if the group is empty.
     position: Option<BinlogPosition>,
@@ -86,7 +86,7 @@ struct OpenGroup {
 #[derive(Debug)]
 enum Unfinished {
     Transaction {
-        gtid: Gtid,
+        gtid: TransactionId,
         counts: ChangeCounts,
         bytes: u64,
     },
@@ -146,11 +146,11 @@ impl<'a> KafkaApplier<'a> {
                 due = ticks.tick() => self.tick(TICK + due.elapsed()).await?,
                 arrived = items.recv() => {
                     let Some(arrived) = arrived else { break StreamEnd::Drained };
-                    let Arrived { item, credit } = arrived.into_item();
+                    let ReceivedItem { item, credit } = arrived.into_item();
                     let ends_stream = matches!(item, Item::Ddl(_) | Item::Scope(_));
                     self.apply(item).await?;
                     if credit > 0 {
-                        self.report.give_credit(credit);
+                        self.report.grant_credit(credit);
                     }
                     if ends_stream {
                         break StreamEnd::SchemaChanged;
@@ -229,7 +229,7 @@ impl<'a> KafkaApplier<'a> {
         if part.is_last {
             return self.end_transaction(part).await;
         }
-        self.report.meter().large(Some(LargeTransaction {
+        self.report.meter().set_large_transaction(Some(LargeTransaction {
             gtid: part.gtid.to_string(),
             rows: counts.seen(),
             bytes,
@@ -250,7 +250,7 @@ impl<'a> KafkaApplier<'a> {
             gtid: part.gtid.to_string(),
             error,
         };
-        let (mut source, bytes_before) = (RecordSource::of_transaction(part, now_us()), self.group.bytes);
+        let (mut source, bytes_before) = (RecordSource::from_transaction(part, now_us()), self.group.bytes);
         let mut places = part.details.iter().flat_map(|details| &details.places);
         for change in &part.changes {
             if let Some(place) = places.next() {
@@ -282,11 +282,11 @@ impl<'a> KafkaApplier<'a> {
         self.group.fingerprint.record(&part.gtid, part.commit_us);
         self.group.position = Some(part.position);
         if !part.is_first {
-            self.report.meter().large(None);
+            self.report.meter().set_large_transaction(None);
         }
         if !self.owner.producer().is_open() {
             // The transaction produced no records, so it does not need its own commit.
-            self.report.meter().empty(1, &self.group.gtids);
+            self.report.meter().record_empty(1, &self.group.gtids);
             return Ok(());
         }
         self.group.transactions += 1;
@@ -331,11 +331,11 @@ impl<'a> KafkaApplier<'a> {
         let others = || self.owner.progress().copy.iter().filter(|row| row.table != before.table);
         let (is_first_table, is_last_table) = (others().all(|row| row.rows == 0), others().all(|row| row.is_done));
         // A chunk without rows may still begin or end a table.
-        for from in (0..chunk.rows.len().max(1)).step_by(ROWS_AT_ONCE) {
-            let to = chunk.rows.len().min(from + ROWS_AT_ONCE);
+        for from in (0..chunk.rows.len().max(1)).step_by(ROWS_PER_BATCH) {
+            let to = chunk.rows.len().min(from + ROWS_PER_BATCH);
             let is_first_of_table = from == 0 && before.rows == 0 && before.cursor.is_none();
             let is_last_of_table = to == chunk.rows.len() && chunk.is_last;
-            let place = ChunkPlace {
+            let place = ChunkPosition {
                 is_first_of_table,
                 is_last_of_table,
                 is_first_of_copy: is_first_of_table && is_first_table,
@@ -352,7 +352,7 @@ impl<'a> KafkaApplier<'a> {
     async fn start(&mut self, mut first: Progress, copy: &[CopyPlan]) -> Result<(), KafkaError> {
         first.tables = std::mem::take(&mut self.first_tables);
         let begun = |plan: &CopyPlan| {
-            Some(CopyRow::begun(
+            Some(CopyRow::started(
                 first.tables.get(plan.table.0 as usize)?.name.clone(),
                 plan.rows_estimate,
             ))
@@ -369,7 +369,7 @@ impl<'a> KafkaApplier<'a> {
     async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
         self.close_group().await?;
         self.begin_tables(after_scope_change(self.owner.progress(), change), |table| {
-            change.concerns(&table.name)
+            change.affects(&table.name)
         })
         .await
     }
@@ -408,7 +408,7 @@ impl<'a> KafkaApplier<'a> {
             ddl.steps.pop();
             ddl.steps.push(skipped);
         }
-        let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().wanted())
+        let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().selector())
             .map_err(|mut faults| KafkaError::Rules(faults.swap_remove(0)))?;
         let mut tables = next.tables.clone();
         let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
@@ -440,8 +440,8 @@ impl<'a> KafkaApplier<'a> {
         mut emptied: Vec<TableName>,
         is_skipped: bool,
     ) -> Result<(), KafkaError> {
-        let (before, source) = (self.owner.progress(), RecordSource::of_schema_change(ddl, now_us()));
-        let concerned = concerned_tables(ddl, before, next);
+        let (before, source) = (self.owner.progress(), RecordSource::from_schema_change(ddl, now_us()));
+        let concerned = affected_tables(ddl, before, next);
         let tables = Vec::from_iter(concerned.iter().map(|(before, after)| (before.as_ref(), after.as_ref())));
         let of_table = tables
             .iter()
@@ -508,7 +508,7 @@ impl<'a> KafkaApplier<'a> {
             self.publisher.encode(|encoder, out| encoder.heartbeat(now_us(), out))?;
             self.send().await?;
         }
-        if self.owner.producer().is_open() || is_flowing && self.committed_at.elapsed() >= PROGRESS_EVERY {
+        if self.owner.producer().is_open() || is_flowing && self.committed_at.elapsed() >= PROGRESS_INTERVAL {
             self.commit_group().await?;
         }
         Ok(())
@@ -522,7 +522,7 @@ impl<'a> KafkaApplier<'a> {
             Some(Unfinished::Transaction { gtid, counts, .. })
                 if self.sink.large_transactions == LargeTransactionPolicy::Split =>
             {
-                if self.group.bytes >= PART_BYTES || self.group.age >= PROGRESS_EVERY.min(limit / 3) {
+                if self.group.bytes >= PART_BYTES || self.group.age >= PROGRESS_INTERVAL.min(limit / 3) {
                     let written = counts.written(&self.owner.progress().tables);
                     Box::pin(self.owner.commit_part(gtid, written)).await?;
                     self.report_commit();

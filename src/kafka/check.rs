@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap;
-use crate::core::check::report::{CheckQuestion, TableFacts};
+use crate::core::check::report::{CheckRequest, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::format::encoder::Encoder;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::TlsMode;
-use crate::core::kafka::commands::grant_rights;
+use crate::core::kafka::commands::acl_commands;
 use crate::core::kafka::fence::FenceRefusal;
 use crate::kafka::client::cluster::{KafkaClient, TopicFacts};
 use crate::kafka::client::error::ClientError;
@@ -23,7 +23,7 @@ use crate::kafka::meta_topic;
 use crate::kafka::topics::{self, NeededTopic};
 use crate::mysql::preflight::{check_secret, is_loopback};
 
-pub(crate) async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
+pub(crate) async fn check(sink: &KafkaSink, question: &CheckRequest) -> Vec<Finding> {
     let mut check = ClusterCheck {
         sink,
         question,
@@ -36,7 +36,7 @@ pub(crate) async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Fin
 
 struct ClusterCheck<'a> {
     sink: &'a KafkaSink,
-    question: &'a CheckQuestion,
+    question: &'a CheckRequest,
     findings: Vec<Finding>,
 }
 
@@ -51,7 +51,7 @@ impl ClusterCheck<'_> {
             format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count()),
         ));
         let encoder = self.check_format();
-        let mut needed = NeededTopic::of_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
+        let mut needed = NeededTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
         needed.push(NeededTopic::meta(self.sink));
         let found = topics::describe(&client, &needed).await?;
         self.check_topics(&client, &needed, &found).await?;
@@ -79,8 +79,10 @@ impl ClusterCheck<'_> {
     /// Returns the encoder of the job's tables; `None` if they are not known, or the format refuses them.
     fn check_format(&mut self) -> Option<Encoder> {
         let source = self.question.source.as_ref()?;
-        self.findings
-            .extend(overlap::findings(&source.own(&self.question.spec), &self.question.writers));
+        self.findings.extend(overlap::findings(
+            &source.job_tables(&self.question.spec),
+            &self.question.writers,
+        ));
         let encoder = Encoder::new(
             &self.sink.records,
             &Vec::from_iter(source.tables.iter().map(TableFacts::on_target)),
@@ -106,7 +108,7 @@ impl ClusterCheck<'_> {
     ) -> Result<(), KafkaError> {
         let unfit = needed
             .iter()
-            .filter(|topic| self.note(topic.accept(found.get(topic.name()))).is_none())
+            .filter(|topic| self.note(topic.validate(found.get(topic.name()))).is_none())
             .count();
         let missing = topics::missing(needed, found);
         if unfit == 0 {
@@ -151,7 +153,7 @@ impl ClusterCheck<'_> {
         let content = meta_topic::read(client, self.sink).await?;
         if let Some(other) = content
             .fence()?
-            .filter(|fence| !fence.is_purged() && !fence.holds(&self.question.spec.name))
+            .filter(|fence| !fence.is_purged() && !fence.has_progress_of(&self.question.spec.name))
         {
             return Err(FenceRefusal::OtherJob(other.job().name).into());
         }
@@ -209,10 +211,10 @@ impl ClusterCheck<'_> {
     fn note<T>(&mut self, outcome: Result<T, KafkaError>) -> Option<T> {
         let mut finding = match outcome {
             Ok(value) => return Some(value),
-            Err(error) => Finding::of_fault(error.fault()),
+            Err(error) => Finding::from_fault(error.fault()),
         };
         if finding.id == ErrorCode::KafkaNotAuthorized {
-            finding.fix = format!("{}; `peer grants` prints these commands", grant_rights(self.sink).join("; ")).into();
+            finding.fix = format!("{}; `peer grants` prints these commands", acl_commands(self.sink).join("; ")).into();
         }
         if !self.findings.contains(&finding) {
             self.findings.push(finding);

@@ -75,5 +75,5 @@ fn may_receive_password(broker: &DatabaseSpec, credentials: &Credentials) -> boo
     let mut authorities = CertificateDer::pem_slice_iter(broker.tls_ca.as_deref().unwrap_or_default().as_bytes());
     matches!(broker.password, Secret::Text(_))
         || broker.tls == TlsMode::VerifyIdentity
-            && authorities.all(|ca| ca.is_ok_and(|ca| credentials.prove(broker, Some(&hex256(&ca)))))
+            && authorities.all(|ca| ca.is_ok_and(|ca| credentials.trusts(broker, Some(&hex256(&ca)))))
 }

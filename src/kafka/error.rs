@@ -10,8 +10,8 @@ use crate::core::fault::Fault;
 use crate::core::format::error::FormatError;
 use crate::core::kafka::fence::FenceRefusal;
 use crate::core::kafka::hanging::HangingTransaction;
-use crate::core::kafka::meta::DamagedMeta;
-use crate::core::size::show_time;
+use crate::core::kafka::meta::CorruptMeta;
+use crate::core::size::format_time;
 use crate::core::table::schema::TableName;
 use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
@@ -52,7 +52,7 @@ pub enum KafkaError {
     #[error("{error}")]
     Row { gtid: String, error: FormatError },
     /// Work that cannot be committed in parts exceeds the transaction timeout.
-    #[error("the write did not complete within the transaction timeout of {}", show_time(*.limit))]
+    #[error("the write did not complete within the transaction timeout of {}", format_time(*.limit))]
     TooLong { what: String, limit: Duration },
     /// The job stopped at a schema change whose statement could not be interpreted, so the table's new definition is unknown.
     #[error("the statement that alters {table} cannot be parsed, so the table's new columns are unknown")]
@@ -204,8 +204,8 @@ fn advice(error: &ClientError) -> (ErrorCode, &'static str, &'static str) {
     }
 }
 
-impl From<DamagedMeta> for KafkaError {
-    fn from(error: DamagedMeta) -> Self {
+impl From<CorruptMeta> for KafkaError {
+    fn from(error: CorruptMeta) -> Self {
         Self::Meta(error.to_string())
     }
 }

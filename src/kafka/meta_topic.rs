@@ -25,7 +25,7 @@ pub(super) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaC
     let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
         return Ok(MetaContent::default());
     };
-    topic[0].accept(Some(&found))?;
+    topic[0].validate(Some(&found))?;
     let values = client.read_compacted(&sink.meta_topic, ReadEnd::Stable).await?;
     let writer = values
         .get(TAKEOVER)
@@ -81,7 +81,7 @@ impl MetaWriter {
     }
 
     /// Returns a writer for standard output, which keeps its progress only in memory.
-    pub(crate) fn of_stdout() -> Self {
+    pub(crate) fn for_stdout() -> Self {
         Self {
             producer: RecordWriter::stdout(),
             topic: Arc::default(),

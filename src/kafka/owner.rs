@@ -11,7 +11,7 @@ use crate::core::kafka::fence::FenceRecord;
 use crate::core::kafka::meta::{MetaRecord, SplitTransactions, copy_record, fence_record, gtids_of, progress_record};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::schema::TableName;
@@ -37,10 +37,10 @@ impl KafkaOwner {
         let seen = meta_topic::read(client, sink).await?;
         FenceRecord::acquired(seen.fence()?.as_ref(), &request, now_ms())?;
         topics::ensure(client, &[NeededTopic::meta(sink)], &BTreeMap::new()).await?;
-        Self::of_writer(MetaWriter::take_over(client, sink, &seen).await?, request).await
+        Self::from_writer(MetaWriter::take_over(client, sink, &seen).await?, request).await
     }
 
-    pub(crate) async fn of_writer(mut writer: MetaWriter, request: AcquireRequest) -> Result<Self, KafkaError> {
+    pub(crate) async fn from_writer(mut writer: MetaWriter, request: AcquireRequest) -> Result<Self, KafkaError> {
         let found = writer.content().fence()?;
         // Skip the protection period. Taking over the producer has already fenced any peer that acquired the job since the first
         // check, so there is no owner left to protect.
@@ -50,7 +50,7 @@ impl KafkaOwner {
         };
         let fence = FenceRecord::acquired(found.as_ref(), &request, now_ms())?;
         let mut records = vec![fence_record(&fence)];
-        if !found.is_some_and(|found| found.is_of(&request)) {
+        if !found.is_some_and(|found| found.belongs_to(&request)) {
             records.extend(writer.content().tombstones());
         }
         writer.commit(records).await?;
@@ -72,7 +72,7 @@ impl KafkaOwner {
     }
 
     /// Returns the number of committed changes per table for a partially committed transaction; empty for any other transaction.
-    pub(crate) fn committed_changes(&self, gtid: &Gtid) -> &[(TableName, u64)] {
+    pub(crate) fn committed_changes(&self, gtid: &TransactionId) -> &[(TableName, u64)] {
         if self.split.is_empty() {
             return &[];
         }
@@ -92,7 +92,7 @@ impl KafkaOwner {
     /// Commits the open Kafka transaction and records `gtids` as written. The last of them ends at `position`.
     pub(crate) async fn commit_transactions(
         &mut self,
-        gtids: &GtidSet,
+        gtids: &TransactionSet,
         fingerprint: &Fingerprint,
         position: Option<BinlogPosition>,
     ) -> Result<(), KafkaError> {
@@ -102,12 +102,12 @@ impl KafkaOwner {
             self.progress.position = position;
         }
         self.split
-            .retain(|gtid, _| !Gtid::parse(gtid).is_ok_and(|gtid| gtids.contains(&gtid)));
+            .retain(|gtid, _| !TransactionId::parse(gtid).is_ok_and(|gtid| gtids.contains(&gtid)));
         self.commit(Vec::new()).await
     }
 
     /// Commits how many changes of each table have been written for a transaction that is not yet complete.
-    pub(crate) async fn commit_part(&mut self, gtid: &Gtid, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_part(&mut self, gtid: &TransactionId, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
         self.split.insert(gtid.to_string(), changes);
         self.commit(Vec::new()).await
     }

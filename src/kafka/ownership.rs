@@ -9,7 +9,7 @@ use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::fence::{FenceRecord, FenceRefusal};
 use crate::core::kafka::meta::{MetaContent, fence_record};
-use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::flow::sink::OwnershipStore;
 use crate::kafka::connection::connect;
 use crate::kafka::error::KafkaError;
@@ -25,7 +25,7 @@ pub(crate) struct KafkaOwnership {
 }
 
 impl KafkaOwnership {
-    pub(crate) fn of(sink: &KafkaSink) -> Self {
+    pub(crate) fn new(sink: &KafkaSink) -> Self {
         Self {
             sink: Box::new(sink.clone()),
         }
@@ -39,15 +39,15 @@ impl KafkaOwnership {
         let content = meta_topic::read(&connect(&self.sink).await?, &self.sink).await?;
         Ok(content
             .fence()?
-            .filter(|fence| fence.holds(&job.name))
+            .filter(|fence| fence.has_progress_of(&job.name))
             .map(|fence| (fence, content)))
     }
 
     /// Evicts the owner and replaces the fence. `change` is evaluated twice: before the eviction, to avoid evicting an owner
     /// needlessly, and again afterwards, when no other producer can modify the fence.
-    async fn replace(&self, job: &JobId, change: FenceChange<'_>) -> Result<Option<EndedOwner>, KafkaError> {
+    async fn replace(&self, job: &JobId, change: FenceChange<'_>) -> Result<Option<EvictedOwner>, KafkaError> {
         let decide = |content: &MetaContent| -> Result<_, KafkaError> {
-            let Some(before) = content.fence()?.filter(|fence| fence.holds(&job.name)) else {
+            let Some(before) = content.fence()?.filter(|fence| fence.has_progress_of(&job.name)) else {
                 return Ok(None);
             };
             Ok(change(&before)?.map(|after| (before, after)))
@@ -69,7 +69,7 @@ impl KafkaOwnership {
             records.extend(writer.content().tombstones());
         }
         writer.commit(records).await?;
-        Ok(Some(EndedOwner {
+        Ok(Some(EvictedOwner {
             before: before.row(now_ms()),
             epoch: after.epoch(),
             target_uuid: client.cluster_id().to_owned(),
@@ -107,17 +107,17 @@ impl OwnershipStore for KafkaOwnership {
         Ok(Vec::from_iter(earlier.map(|(job, row)| (job, row.instance))))
     }
 
-    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, KafkaError> {
-        let change = |fence: &FenceRecord| match fence.is_of(request) {
-            true => Ok(Some(fence.shut(request))),
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, KafkaError> {
+        let change = |fence: &FenceRecord| match fence.belongs_to(request) {
+            true => Ok(Some(fence.fenced_out(request))),
             false => fence.require_free_for(request).map(|()| None),
         };
         self.replace(&request.job, &change).await
     }
 
-    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, KafkaError> {
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, KafkaError> {
         self.replace(&request.job, &|fence| {
-            Ok((!fence.is_of(request)).then(|| fence.adopted(request)))
+            Ok((!fence.belongs_to(request)).then(|| fence.adopted(request)))
         })
         .await
     }

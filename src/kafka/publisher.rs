@@ -48,7 +48,7 @@ impl Publisher {
                 records: Vec::new(),
             });
         };
-        let facts = topics::ensure(client, &NeededTopic::of_format(sink, encoder.topics()), written).await?;
+        let facts = topics::ensure(client, &NeededTopic::for_format(sink, encoder.topics()), written).await?;
         let mut topics = Vec::new();
         for (at, facts) in facts.iter().enumerate() {
             let limit = facts.record_bytes_max.min(producer_settings(sink).largest_record_bytes());

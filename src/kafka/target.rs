@@ -27,7 +27,7 @@ use crate::kafka::ownership::KafkaOwnership;
 
 /// Delay after the producer is fenced, before the fence is read again. A new owner needs up to 1.4 s (measured) to abort the open
 /// transaction before it can write its epoch. Without this delay, the two owners would keep fencing each other.
-const FENCED_PAUSE: Duration = Duration::from_secs(3);
+const FENCED_DELAY: Duration = Duration::from_secs(3);
 
 /// The job's cluster, while this peer owns the job.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Sink for KafkaTarget {
     type Ownership = KafkaOwnership;
 
     fn ownership(spec: &KafkaSink) -> KafkaOwnership {
-        KafkaOwnership::of(spec)
+        KafkaOwnership::new(spec)
     }
 
     /// Checks nothing. The topics depend on the source's tables, so they are checked later, once the tables are known and before
@@ -60,7 +60,7 @@ impl Sink for KafkaTarget {
     /// Periodically checks for deleted topics, because the producer silently retries a deleted topic until delivery times out.
     async fn diagnose(spec: &KafkaSink, _: &JobId, meter: &SinkMeter) -> Infallible {
         loop {
-            tokio::time::sleep(DIAGNOSE_EVERY).await;
+            tokio::time::sleep(DIAGNOSE_INTERVAL).await;
             let deleted = match meter.is_waiting_for_target() && !spec.is_stdout {
                 true => deleted_topic(spec).await.ok().flatten(),
                 false => None,
@@ -73,7 +73,7 @@ impl Sink for KafkaTarget {
     async fn acquire(spec: &KafkaSink, request: AcquireRequest) -> Result<Self, FlowError> {
         let sink = spec.clone();
         if sink.is_stdout {
-            let owner = KafkaOwner::of_writer(MetaWriter::of_stdout(), request).await?;
+            let owner = KafkaOwner::from_writer(MetaWriter::for_stdout(), request).await?;
             return Ok(Self {
                 sink,
                 client: None,
@@ -101,7 +101,7 @@ impl Sink for KafkaTarget {
         self.owner.progress()
     }
 
-    fn deaths_before(&self) -> u32 {
+    fn previous_crashes(&self) -> u32 {
         self.owner.fence().deaths()
     }
 
@@ -143,12 +143,12 @@ impl Sink for KafkaTarget {
 
 async fn pause_if_fenced<T>(outcome: Result<T, KafkaError>) -> Result<T, FlowError> {
     if matches!(outcome, Err(KafkaError::Client(ClientError::Fenced(_)))) {
-        tokio::time::sleep(FENCED_PAUSE).await;
+        tokio::time::sleep(FENCED_DELAY).await;
     }
     Ok(outcome?)
 }
 
-const DIAGNOSE_EVERY: Duration = Duration::from_secs(2);
+const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a topic that the job has written to and that no longer exists.
 async fn deleted_topic(sink: &KafkaSink) -> Result<Option<String>, KafkaError> {

@@ -37,7 +37,7 @@ impl<'a> NeededTopic<'a> {
         Self { sink, used: None }
     }
 
-    pub(crate) fn of_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
+    pub(crate) fn for_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
         topics.iter().map(|used| Self { sink, used: Some(used) }).collect()
     }
 
@@ -88,7 +88,7 @@ impl<'a> NeededTopic<'a> {
 
     /// Checks that the topic's settings are suitable. For an existing topic these are the settings in `found`; otherwise they are
     /// the settings that it would be created with.
-    pub(crate) fn accept(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
+    pub(crate) fn validate(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
         let NewTopicSpec {
             name,
             partitions,
@@ -161,7 +161,7 @@ pub(super) async fn ensure(
         if let Some(partitions) = written.get(topic.name()) {
             topic.compare(found.get(topic.name()), *partitions)?;
         }
-        topic.accept(found.get(topic.name()))?;
+        topic.validate(found.get(topic.name()))?;
     }
     let missing = missing(topics, &found);
     if !missing.is_empty() {

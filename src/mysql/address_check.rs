@@ -14,9 +14,9 @@ use crate::core::redactable::Redactable;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a refused login: servers count wrong passwords, and may lock the account for them.
-const REFUSED_PAUSE: Duration = Duration::from_secs(30);
+const REFUSED_DELAY: Duration = Duration::from_secs(30);
 
 pub(crate) struct AddressCheck<'a> {
     database: &'a DatabaseSpec,
@@ -38,13 +38,13 @@ impl<'a> AddressCheck<'a> {
 
     /// Waits until the address leads to a different server. While new connections fail, the reason is passed to
     /// `report_doubt`.
-    pub(crate) async fn moved(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+    pub(crate) async fn await_server_change(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
         let mut last_failure: Option<Error> = None;
         loop {
             let is_refused = last_failure
                 .as_ref()
                 .is_some_and(|error| error.code() == ErrorCode::LoginRefused);
-            sleep(if is_refused { REFUSED_PAUSE } else { CHECK_EVERY }).await;
+            sleep(if is_refused { REFUSED_DELAY } else { CHECK_INTERVAL }).await;
             match self.other_server().await {
                 Ok(Some(error)) => return error,
                 Ok(None) => {

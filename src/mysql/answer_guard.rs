@@ -17,9 +17,9 @@ const PACKET_OVERHEAD_BYTES: usize = 32;
 
 /// The number of bytes that the server may still send for the current call. Clones share the same budget.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AnswerBudget(Arc<AtomicUsize>);
+pub(super) struct ResponseBudget(Arc<AtomicUsize>);
 
-impl AnswerBudget {
+impl ResponseBudget {
     pub(super) fn set(&self, bytes: usize) {
         self.0.store(bytes, Ordering::Relaxed);
     }
@@ -32,8 +32,8 @@ impl AnswerBudget {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct AnswerGuard {
-    budget: AnswerBudget,
+pub(super) struct ResponseGuard {
+    budget: ResponseBudget,
     header: Vec<u8>,
     payload_left: usize,
     is_continued: bool,
@@ -41,8 +41,8 @@ pub(super) struct AnswerGuard {
     is_at_start: bool,
 }
 
-impl AnswerGuard {
-    pub(super) fn new(budget: AnswerBudget) -> Self {
+impl ResponseGuard {
+    pub(super) fn new(budget: ResponseBudget) -> Self {
         Self {
             budget,
             ..Self::default()
@@ -80,14 +80,14 @@ mod tests {
     use super::*;
 
     fn admits(bytes: &[u8], budget_bytes: usize, at_once: usize) -> bool {
-        let budget = AnswerBudget::default();
+        let budget = ResponseBudget::default();
         budget.set(budget_bytes);
-        let mut guard = AnswerGuard::new(budget);
+        let mut guard = ResponseGuard::new(budget);
         bytes.chunks(at_once).all(|part| guard.admits(part))
     }
 
     #[test]
-    fn a_huge_column_count_is_refused_however_the_bytes_are_split() {
+    fn huge_column_count_is_rejected_across_reads() {
         let (end_of_rows, count) = (
             [7, 0, 0, 1, 0xfe, 0, 0, 2, 0, 0, 0],
             [9, 0, 0, 1, 0xfe, 0, 0, 0, 0, 0, 0, 4, 0],
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_packet_of_a_large_row_may_begin_with_any_byte() {
+    fn continuation_packet_may_start_with_any_byte() {
         let row = [
             &[0xff, 0xff, 0xff, 1][..],
             &vec![0; CONTINUED_BYTES],

@@ -15,7 +15,7 @@ use crate::mysql::{group_primaries, tls};
 static STORE: OnceLock<SecretStore> = OnceLock::new();
 
 /// Sets the location of this process's secrets. Later calls have no effect.
-pub(crate) fn keep_in(store: SecretStore) {
+pub(crate) fn set_store(store: SecretStore) {
     drop(STORE.set(store));
 }
 
@@ -38,9 +38,9 @@ impl Credentials {
 
     /// Whether the actual password may be sent to a server that presents this certificate, on a connection that meets the job's
     /// own TLS settings.
-    pub(crate) fn prove(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
+    pub(crate) fn trusts(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
         match &self.certificates {
-            None => tls::proves_identity(spec),
+            None => tls::verifies_identity(spec),
             Some(pinned) if self.is_pinned() => shown.is_some_and(|shown| pinned.iter().any(|one| one == shown)),
             // The secret pins no certificate, so a public CA must verify the host. A CA or certificate named in the job is not
             // trusted here, because the job's author could use it to have the password sent to a server that they control.

@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::mysql::answer_guard::{AnswerBudget, AnswerGuard};
+use crate::mysql::answer_guard::{ResponseBudget, ResponseGuard};
 use crate::mysql::credentials::Credentials;
 use crate::mysql::error::Error;
-use crate::mysql::login::{ClientTerms, Greeted, Identity};
+use crate::mysql::login::{ClientOptions, Identity, PendingLogin};
 use crate::mysql::packet_socket::{PacketSocket, Socket};
 
 /// Buffer size for each direction of each connection.
@@ -28,19 +28,19 @@ const PASS_BYTES: usize = 64 << 10;
 /// Limit on the size of the responses to the queries that the driver sends when it connects.
 const FIRST_ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// Time allowed to forward the last bytes of a closing connection.
-const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handle of the task that forwards bytes between the driver and the server. Dropping the handle stops the task.
 #[derive(Debug)]
-pub(super) struct Passage {
+pub(super) struct DriverProxy {
     identity: Option<Identity>,
-    budget: AnswerBudget,
+    budget: ResponseBudget,
     _is_used: oneshot::Sender<()>,
 }
 
-impl Passage {
+impl DriverProxy {
     /// Limits the bytes that the server may send until this is called again. Exceeding the limit closes the connection.
-    pub(super) fn limit_answer(&self, bytes: usize) {
+    pub(super) fn limit_response(&self, bytes: usize) {
         self.budget.set(bytes);
     }
 
@@ -55,7 +55,7 @@ pub(super) async fn connect(
     spec: &DatabaseSpec,
     credentials: &Credentials,
     options: OptsBuilder,
-) -> Result<(mysql_async::Result<Conn>, Passage), Error> {
+) -> Result<(mysql_async::Result<Conn>, DriverProxy), Error> {
     let no_socket = |error: std::io::Error| Error::Unreachable {
         address: format!("{}:{}", spec.host, spec.port),
         reason: format!("cannot create a local socket for the driver: {error}"),
@@ -66,7 +66,7 @@ pub(super) async fn connect(
     let options = options.socket(Some(name)).pass(None::<String>);
     let entering = async {
         let driver = accept_own(listener).await.map_err(no_socket)?;
-        enter(spec, credentials, driver).await
+        start_proxy(spec, credentials, driver).await
     };
     // If the login fails, the driver's socket is closed, so `Conn::new` fails too and the join cannot hang.
     let (entered, conn) = tokio::join!(entering, Conn::new(options));
@@ -83,27 +83,27 @@ async fn accept_own(listener: UnixListener) -> std::io::Result<UnixStream> {
     }
 }
 
-async fn enter(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStream) -> Result<Passage, Error> {
-    let server = Greeted::connect(spec).await?;
+async fn start_proxy(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStream) -> Result<DriverProxy, Error> {
+    let server = PendingLogin::connect(spec).await?;
     let mut driver = PacketSocket::new(driver, "the driver".into());
     driver.write(server.greeting()).await?;
     let response = driver.read().await?;
     let Some(&[a, b, c, d, e, f, g, h]) = response.first_chunk() else {
         return Err(driver.lost("invalid handshake response"));
     };
-    let terms = ClientTerms {
+    let terms = ClientOptions {
         capabilities: CapabilityFlags::from_bits_truncate(u32::from_le_bytes([a, b, c, d])),
         packet_bytes_max: u32::from_le_bytes([e, f, g, h]),
     };
     let entered = server.log_in(credentials, terms).await?;
     driver.write(&entered.ok).await?;
     let (is_used, is_over) = oneshot::channel();
-    let budget = AnswerBudget::default();
+    let budget = ResponseBudget::default();
     budget.set(FIRST_ANSWERS_BYTES_MAX);
-    let guard = AnswerGuard::new(budget.clone());
-    // The task ends at most `CLOSE_LIMIT` after the `Passage` is dropped.
-    tokio::spawn(pass(driver.into_socket(), entered.packets.into_socket(), guard, is_over));
-    Ok(Passage {
+    let guard = ResponseGuard::new(budget.clone());
+    // The task ends at most `CLOSE_TIMEOUT` after the `DriverProxy` is dropped.
+    tokio::spawn(forward(driver.into_socket(), entered.packets.into_socket(), guard, is_over));
+    Ok(DriverProxy {
         identity: (!credentials.password.is_empty()).then_some(entered.identity),
         budget,
         _is_used: is_used,
@@ -111,13 +111,13 @@ async fn enter(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStrea
 }
 
 /// Forwards bytes in both directions until one side closes or the passage is dropped.
-async fn pass(driver: Box<dyn Socket>, server: Box<dyn Socket>, mut guard: AnswerGuard, is_over: oneshot::Receiver<()>) {
+async fn forward(driver: Box<dyn Socket>, server: Box<dyn Socket>, mut guard: ResponseGuard, is_over: oneshot::Receiver<()>) {
     let (from_driver, to_driver) = tokio::io::split(driver);
     let (from_server, to_server) = tokio::io::split(server);
     let dropped = async {
         drop(is_over.await);
         // Leave time for the driver's `COM_QUIT`, which it sends from a separate task.
-        sleep(CLOSE_LIMIT).await;
+        sleep(CLOSE_TIMEOUT).await;
     };
     tokio::select! {
         () = copy(from_driver, to_server, |_| true) => {}
@@ -139,5 +139,5 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
             break;
         }
     }
-    drop(timeout(CLOSE_LIMIT, to.shutdown()).await);
+    drop(timeout(CLOSE_TIMEOUT, to.shutdown()).await);
 }

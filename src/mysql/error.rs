@@ -261,7 +261,7 @@ pub struct MismatchedRow {
     pub table: String,
     pub kind: ConflictKind,
     /// Whether the conflict is with a different row, which already has one of this row's new unique key values.
-    pub is_unique_clash: bool,
+    pub is_unique_violation: bool,
     /// What the source did: `insert`, `update` or `delete`.
     pub operation: String,
     /// The row's key as SQL, such as `(17)`, or its first values if the table is keyless.
@@ -275,7 +275,7 @@ impl MismatchedRow {
     fn summary(&self) -> Redactable {
         let state = match self.kind {
             ConflictKind::Missing => "is missing",
-            ConflictKind::Duplicate if self.is_unique_clash => "would duplicate a unique value of another row",
+            ConflictKind::Duplicate if self.is_unique_violation => "would duplicate a unique value of another row",
             ConflictKind::Duplicate => "already exists",
             ConflictKind::Different => "has different values",
             ConflictKind::Concurrent => "was changed at the same time",
@@ -315,7 +315,7 @@ impl Error {
                 code,
                 message,
             } => {
-                let about = of_table_text(table.as_deref());
+                let about = table_suffix(table.as_deref());
                 redactable!("`{address}` answered error {code} to {operation}{about}: {}", message)
             }
             Self::Unexpected {
@@ -324,7 +324,7 @@ impl Error {
                 expected,
             } => redactable!("`{address}` sent {} where {expected} was expected", found),
             Self::RowMismatch { row, gtid, others } => {
-                let (operation, place) = (&row.operation, in_transaction_text(gtid, *others));
+                let (operation, place) = (&row.operation, transaction_suffix(gtid, *others));
                 redactable!("{}, so the source's {operation} cannot be applied{place}", row.summary())
             }
             Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),
@@ -447,13 +447,13 @@ impl Error {
         }
     }
 
-    pub fn is_missing_right(&self) -> bool {
+    pub fn is_missing_privilege(&self) -> bool {
         self.server_code().is_some_and(|code| RIGHTS.contains(&code))
     }
 
     /// Adds the table to a server error that does not name one yet. Other errors are returned unchanged.
     #[must_use]
-    pub fn about_table(mut self, name: &TableName) -> Self {
+    pub fn with_table(mut self, name: &TableName) -> Self {
         if let Self::Server { table: table @ None, .. } = &mut self {
             *table = Some(Box::new(name.clone()));
         }
@@ -591,11 +591,11 @@ impl From<Error> for FlowError {
     }
 }
 
-fn of_table_text(table: Option<&TableName>) -> String {
+fn table_suffix(table: Option<&TableName>) -> String {
     table.map_or_else(String::new, |table| format!(" about table {table}"))
 }
 
-fn in_transaction_text(gtid: &str, others: u64) -> String {
+fn transaction_suffix(gtid: &str, others: u64) -> String {
     let of = match gtid {
         "" => ", in the copy".to_owned(),
         gtid => format!(", in transaction {gtid}"),
@@ -653,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_wait_is_tried_again_here_a_refused_login_anywhere_and_a_refused_statement_is_not() {
+    fn server_errors_map_to_dispositions() {
         for code in [1040, 1053, 1203, 1205, 1213, 2006, 2013] {
             assert_eq!(server(code).disposition(), Disposition::Retry, "{code}");
         }
@@ -666,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreachable_database_moves_the_task_and_a_lost_fence_ends_it() {
+    fn unreachable_moves_task_and_lost_fence_ends_it() {
         let unreachable = Error::Unreachable {
             address: "h:1".into(),
             reason: "refused".into(),
@@ -680,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_privilege_says_what_to_do() {
+    fn missing_privilege_suggests_fix() {
         assert_eq!(server(1142).code(), ErrorCode::MissingPrivilege);
         assert!(server(1142).fix().contains("grant"));
         assert!(server(1045).fix().contains("password"));

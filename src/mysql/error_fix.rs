@@ -39,7 +39,7 @@ impl Error {
             } => "grant the account REPLICATION SLAVE".into(),
             Self::Server {
                 code, message, table, ..
-            } => message.map(|message| match way_out(*code, message, table.as_deref()) {
+            } => message.map(|message| match suggested_fix(*code, message, table.as_deref()) {
                 way_out if table.is_some() && self.disposition() == Disposition::Fatal => {
                     format!("{way_out}; then `peer restart`")
                 }
@@ -58,8 +58,8 @@ impl Error {
                  the network path read the traffic"
                     .into()
             }
-            Self::PinMismatch { certificate, secret, .. } => prove_fix(certificate.as_deref(), Some(secret)).into(),
-            Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()).into(),
+            Self::PinMismatch { certificate, secret, .. } => pin_fix(certificate.as_deref(), Some(secret)).into(),
+            Self::UnprovenServer { certificate, secret, .. } => pin_fix(certificate.as_deref(), secret.as_deref()).into(),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it, \
                 and include the server version"
                 .into(),
@@ -125,7 +125,7 @@ impl Error {
 }
 
 /// Returns the configuration line that pins a server's certificate. `secret` names the secret that the job logs in with.
-pub(super) fn prove_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
+pub(super) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
     match (certificate, secret) {
         (Some(digits), Some(secret)) => format!(
             "peer secret trust {secret}\nFirst check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}. Then run \
@@ -155,7 +155,7 @@ fn mismatch_fix(gtid: &str) -> String {
 
 /// Returns the fix for a server error: SQL for the target where possible, followed by ` -- ` and an explanation. `table` is the
 /// affected table, if known; column and constraint names come from the server's message.
-pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
+pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>) -> String {
     let table = table.map_or_else(|| "the table".to_owned(), quote::table);
     let named = server_message::first_quoted(message).unwrap_or("…");
     let constraint = server_message::constraint(message).unwrap_or("…");
@@ -269,11 +269,11 @@ mod tests {
 
     fn fix(code: u16, message: &str) -> String {
         let name = TableName::new("s", "t");
-        way_out(code, message, Some(&name))
+        suggested_fix(code, message, Some(&name))
     }
 
     #[test]
-    fn common_errors_of_a_target_have_a_way_out_that_names_the_table() {
+    fn common_errors_suggest_fix_with_table_name() {
         let general = fix(9_999, "");
         for code in [
             1005, 1064, 1067, 1071, 1118, 1146, 1215, 1292, 1364, 1366, 1406, 1452, 1478, 1503, 3105, 3780, 3819, 6125,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_and_constraints_are_taken_from_the_servers_text() {
+    fn extracts_column_and_constraint_from_message() {
         for (code, message, expected) in [
             (
                 3763,

@@ -53,11 +53,11 @@ impl Grants {
             .await?;
         Ok(Self {
             flavor,
-            ..Self::of(&account, lines.iter().map(String::as_str))
+            ..Self::new(&account, lines.iter().map(String::as_str))
         })
     }
 
-    fn of<'a>(account: &str, lines: impl IntoIterator<Item = &'a str>) -> Self {
+    fn new<'a>(account: &str, lines: impl IntoIterator<Item = &'a str>) -> Self {
         let quoted = |part: &str| format!("'{}'", part.replace('\'', "''"));
         let account = match account.rsplit_once('@') {
             Some((user, host)) => format!("{}@{}", quoted(user), quoted(host)),
@@ -119,7 +119,7 @@ impl Grants {
         let entries = granted
             .map(|line| line.object.as_str())
             .filter(|object| is_schema(object, schema));
-        entries.max_by_key(|entry| exactness(entry))
+        entries.max_by_key(|entry| specificity(entry))
     }
 
     pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
@@ -147,7 +147,7 @@ impl Grants {
 
     /// Returns `GRANT` statements for `privileges`, one for each schema in which the account lacks any of them on any of
     /// `tables`. Returns `None` if nothing is missing.
-    pub(crate) fn lacking(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
+    pub(crate) fn missing_grants(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();
         let grant = |schema: &&str| {
@@ -174,7 +174,7 @@ impl Line {
 
 /// How specific the server considers a pattern: the position of its first wildcard, or the maximum if it has none (`get_sort` in
 /// `sql_auth_cache.cc`).
-fn exactness(pattern: &str) -> usize {
+fn specificity(pattern: &str) -> usize {
     let mut characters = pattern.char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
@@ -232,8 +232,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn global_and_schema_grants_are_told_apart() {
-        let grants = Grants::of(
+    fn distinguishes_global_from_schema_grants() {
+        let grants = Grants::new(
             "peer@%",
             [
                 "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO `peer`@`%`",
@@ -247,8 +247,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_grants_every_schema_it_takes_and_a_table_only_itself() {
-        let grants = Grants::of(
+    fn pattern_and_table_grants_have_correct_scope() {
+        let grants = Grants::new(
             "p@h",
             ["GRANT SELECT ON `shop%`.* TO `p`@`h`", "GRANT INSERT ON `a`.`t` TO `p`@`h`"],
         );
@@ -259,21 +259,21 @@ mod tests {
     }
 
     #[test]
-    fn of_two_patterns_that_take_a_schema_only_the_most_exact_counts() {
+    fn most_specific_pattern_wins() {
         let lines = [
             "GRANT SELECT ON `my\\_shop`.* TO `p`@`h`",
             "GRANT TRIGGER ON `my_shop`.* TO `p`@`h`",
         ];
-        let grants = Grants::of("p@h", lines);
+        let grants = Grants::new("p@h", lines);
         assert!(grants.has("SELECT", "my_shop") && !grants.has("TRIGGER", "my_shop"));
         assert_eq!(grants.scope("my_shop"), "`my\\_shop`.*");
-        assert_eq!(Grants::of("p@h", [lines[1]]).scope("my_shop"), "`my_shop`.*");
+        assert_eq!(Grants::new("p@h", [lines[1]]).scope("my_shop"), "`my_shop`.*");
         assert_eq!(Grants::default().scope("my_shop"), "`my\\_shop`.*");
     }
 
     #[test]
-    fn a_partial_revoke_takes_a_schema_out_of_what_is_granted_on_everything() {
-        let grants = Grants::of(
+    fn partial_revoke_overrides_global_grant() {
+        let grants = Grants::new(
             "p@h",
             [
                 "GRANT SELECT, INSERT ON *.* TO `p`@`h`",

@@ -50,7 +50,7 @@ pub(crate) fn with_primaries(mut job: JobSpec) -> JobSpec {
 }
 
 /// Waits until `spec` no longer resolves to `current`. Never returns if `spec` does not name a group.
-pub(crate) async fn switched(spec: &DatabaseSpec, current: &DatabaseSpec) {
+pub(crate) async fn primary_changed(spec: &DatabaseSpec, current: &DatabaseSpec) {
     let mut primaries = PRIMARIES.subscribe();
     while resolve(spec).is_ok_and(|now| now == *current) {
         primaries.changed().await.expect("the sender is never dropped");

@@ -25,7 +25,7 @@ use crate::mysql::tls;
 const COLLATION: u8 = 45;
 /// Idle time after which TCP keepalive probes start.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(5);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the server is verified to be the one that the job names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +41,12 @@ pub enum Identity {
     },
 }
 
-pub(super) struct ClientTerms {
+pub(super) struct ClientOptions {
     pub(super) capabilities: CapabilityFlags,
     pub(super) packet_bytes_max: u32,
 }
 
-pub(super) struct Greeted<'a> {
+pub(super) struct PendingLogin<'a> {
     spec: &'a DatabaseSpec,
     packets: PacketSocket,
     greeting: Vec<u8>,
@@ -60,7 +60,7 @@ pub(super) struct LoggedIn {
     pub(super) identity: Identity,
 }
 
-impl<'a> Greeted<'a> {
+impl<'a> PendingLogin<'a> {
     /// Connects and reads the greeting.
     pub(super) async fn connect(spec: &'a DatabaseSpec) -> Result<Self, Error> {
         let address = format!("{}:{}", spec.host, spec.port);
@@ -75,7 +75,7 @@ impl<'a> Greeted<'a> {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
         SockRef::from(&tcp).set_tcp_keepalive(&keepalive).map_err(unreachable)?;
         let mut packets = PacketSocket::new(tcp, address);
-        let greeting = packets.answer("connect").await?;
+        let greeting = packets.read_response("connect").await?;
         Ok(Self { spec, packets, greeting })
     }
 
@@ -84,7 +84,7 @@ impl<'a> Greeted<'a> {
     }
 
     /// Switches to TLS, authenticates, and waits until the login is accepted.
-    pub(super) async fn log_in(self, credentials: &Credentials, terms: ClientTerms) -> Result<LoggedIn, Error> {
+    pub(super) async fn log_in(self, credentials: &Credentials, terms: ClientOptions) -> Result<LoggedIn, Error> {
         let Self {
             spec,
             mut packets,
@@ -105,7 +105,7 @@ impl<'a> Greeted<'a> {
             packets.write(&serialized(&request)).await?;
             certificate = packets.secure(client, &spec.host).await?;
         }
-        let identity = if capabilities.contains(CapabilityFlags::CLIENT_SSL) && credentials.prove(spec, certificate.as_deref()) {
+        let identity = if capabilities.contains(CapabilityFlags::CLIENT_SSL) && credentials.trusts(spec, certificate.as_deref()) {
             Identity::Proven
         } else {
             Identity::Unproven {
@@ -172,7 +172,7 @@ impl<'a> Greeted<'a> {
 ///
 /// # Errors
 /// The server cannot be reached, or is not a MySQL server.
-pub async fn shown_certificate(host: &str, port: u16) -> Result<Option<String>, Error> {
+pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>, Error> {
     let spec = DatabaseSpec {
         host: host.to_owned(),
         port,
@@ -184,7 +184,7 @@ pub async fn shown_certificate(host: &str, port: u16) -> Result<Option<String>, 
         ignores_binlog: false,
     };
     let inspection = async {
-        let server = Greeted::connect(&spec).await?;
+        let server = PendingLogin::connect(&spec).await?;
         let mut packets = server.packets;
         let greeting: HandshakePacket<'_> = ParseBuf(&server.greeting)
             .parse(())
@@ -203,9 +203,9 @@ pub async fn shown_certificate(host: &str, port: u16) -> Result<Option<String>, 
     };
     let late = Error::Unreachable {
         address: format!("{host}:{port}"),
-        reason: format!("no answer within {} s", INSPECTION_TIME_MAX.as_secs()),
+        reason: format!("no answer within {} s", INSPECTION_TIMEOUT.as_secs()),
     };
-    timeout(INSPECTION_TIME_MAX, inspection).await.unwrap_or(Err(late))
+    timeout(INSPECTION_TIMEOUT, inspection).await.unwrap_or(Err(late))
 }
 
 /// Runs the authentication exchange to its end, and returns the server's last packet.
@@ -216,7 +216,7 @@ async fn authenticate(
     identity: &Identity,
 ) -> Result<Vec<u8>, Error> {
     loop {
-        let packet = packets.answer("connect").await?;
+        let packet = packets.read_response("connect").await?;
         match packet.first_chunk() {
             Some([0, _]) => return Ok(packet),
             // Fast authentication succeeded: the scramble matched the server's cache.
@@ -227,7 +227,7 @@ async fn authenticate(
                     // Send an empty password, which the server refuses cleanly. Disconnecting instead would count as an aborted
                     // connection, and after a hundred of those the server blocks this host (`max_connect_errors`).
                     packets.write(&[0]).await?;
-                    drop(packets.answer("connect").await);
+                    drop(packets.read_response("connect").await);
                     return Err(Error::UnprovenServer {
                         address: packets.address().to_owned(),
                         user: spec.user.clone(),
@@ -250,7 +250,7 @@ async fn authenticate(
                         // plugin.
                         let name = String::from_utf8_lossy(other.as_bytes()).into_owned();
                         packets.write(&[0]).await?;
-                        packets.answer("connect").await?;
+                        packets.read_response("connect").await?;
                         return Err(packets.lost(&format!("the account's authentication plugin `{name}` is not supported")));
                     }
                 };

@@ -96,7 +96,7 @@ impl PacketSocket {
     }
 
     /// Receives the server's next packet, and converts an error packet into an `Error`.
-    pub(super) async fn answer(&mut self, operation: &'static str) -> Result<Vec<u8>, Error> {
+    pub(super) async fn read_response(&mut self, operation: &'static str) -> Result<Vec<u8>, Error> {
         let body = self.read().await?;
         if body.first() == Some(&0xff) {
             return Err(self.explain(operation, server_error(&body)));

@@ -83,9 +83,9 @@ pub(crate) async fn copy_programs(
                     program.object, from.schema
                 ));
             }
-            Ok(definition) => pending.push((program, moved(definition, to.schema), String::new())),
+            Ok(definition) => pending.push((program, with_schema(definition, to.schema), String::new())),
             Err(error) if error.is_connection_gone() => return Err(error),
-            Err(error) if error.is_missing_right() => report.skipped.push(format!(
+            Err(error) if error.is_missing_privilege() => report.skipped.push(format!(
                 "{}: the account on the source may not read its definition",
                 program.object
             )),
@@ -223,7 +223,7 @@ fn reason(error: &Error) -> String {
     }
 }
 
-fn moved(mut definition: ObjectDefinition, schema: &str) -> ObjectDefinition {
+fn with_schema(mut definition: ObjectDefinition, schema: &str) -> ObjectDefinition {
     schema.clone_into(&mut definition.object.scope);
     definition
         .object

@@ -88,19 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backtick_in_a_name_is_doubled() {
+    fn backtick_in_a_name_is_doubled() {
         assert_eq!(identifier("a`b"), "`a``b`");
         assert_eq!(qualified("s", "t"), "`s`.`t`");
     }
 
     #[test]
-    fn a_quote_in_text_is_doubled_and_a_backslash_becomes_hex() {
+    fn quote_in_text_is_doubled_and_a_backslash_becomes_hex() {
         assert_eq!(text("it's"), "'it''s'");
         assert_eq!(text("a\\"), "_utf8mb4 x'615c'");
     }
 
     #[test]
-    fn temporals_have_the_digits_of_their_column() {
+    fn temporals_use_column_precision() {
         assert_eq!(fraction(120_000, 2), ".12");
         assert_eq!(fraction(0, 0), "");
         let value = TimeValue {

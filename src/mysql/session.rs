@@ -25,7 +25,7 @@ use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::uuid_of;
 use crate::core::stream::origin::Origin;
 use crate::mysql::credentials::{Credentials, credentials_of};
-use crate::mysql::driver_login::{self, Passage};
+use crate::mysql::driver_login::{self, DriverProxy};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
@@ -34,10 +34,10 @@ use crate::mysql::login::Identity;
 use crate::mysql::quote;
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an ordinary statement. Row statements wait at most 2 s for a lock (docs/algorithms/fenced-commit.md), so this
 /// mainly limits execution time.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Prepared statements kept per connection; chunk reading uses a handful per table.
 const STATEMENT_CACHE: usize = 128;
 /// The largest packet that MySQL can send. A single row may be this large, and the driver closes the connection if a packet
@@ -45,11 +45,11 @@ const STATEMENT_CACHE: usize = 128;
 const PACKET_BYTES_MAX: usize = 1 << 30;
 /// Maximum result size of a metadata query, in bytes. Enough for the names of about 300,000 tables (an estimate). Without a
 /// limit, a server could control how much memory a peer uses.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Memory overhead per value, in addition to its bytes.
 const VALUE_BYTES: usize = 32;
 /// Ping interval of `keep_alive`. The session is idle for at most twice this time.
-const PING_EVERY: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// First words of the statements that change tables or schemas.
 const DEFINING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
@@ -58,16 +58,16 @@ pub struct Session {
     /// See `keep_alive`.
     pinging: Option<AbortOnDropHandle<()>>,
     connection_id: u32,
-    /// Maximum response size for `within`, in bytes.
+    /// Maximum response size for `with_timeout`, in bytes.
     answer_bytes_max: usize,
     /// Forwards bytes between the driver and the server.
-    passage: Passage,
+    proxy: DriverProxy,
     address: String,
     server_uuid: String,
     version: String,
     flavor: Flavor,
     call_limit: Duration,
-    /// When the last call of `within` ended.
+    /// When the last call of `with_timeout` ended.
     used_at: Instant,
     /// The origin that this session records in a comment on its DDL statements. No comment is added if the origin is local.
     origin: Origin,
@@ -93,9 +93,9 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// Connects and identifies the server. A response or statement larger than `ANSWER_BYTES_MAX` closes the connection.
+    /// Connects and identifies the server. A response or statement larger than `RESPONSE_BYTES_MAX` closes the connection.
     pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
-        Self::connect_with(spec, ANSWER_BYTES_MAX).boxed()
+        Self::connect_with(spec, RESPONSE_BYTES_MAX).boxed()
     }
 
     /// Like `connect`, but for rows of user tables, each of which may be as large as MySQL allows.
@@ -107,7 +107,7 @@ impl Session {
         let spec = &group_primaries::resolve(spec)?;
         let address = format!("{}:{}", spec.host, spec.port);
         let credentials = credentials_of(spec)?;
-        let (conn, passage) = open(spec, &credentials, &address, packet_bytes_max).await?;
+        let (conn, proxy) = open(spec, &credentials, &address, packet_bytes_max).await?;
         let mut session = Self {
             connection_id: conn.id(),
             driver: Arc::new(Mutex::new(Driver { conn, was_used: true })),
@@ -115,21 +115,21 @@ impl Session {
             answer_bytes_max: if packet_bytes_max == PACKET_BYTES_MAX {
                 usize::MAX
             } else {
-                2 * ANSWER_BYTES_MAX
+                2 * RESPONSE_BYTES_MAX
             },
-            passage,
+            proxy,
             address,
             server_uuid: String::new(),
             version: String::new(),
             flavor: Flavor::default(),
-            call_limit: CALL_LIMIT,
+            call_limit: CALL_TIMEOUT,
             used_at: Instant::now(),
             origin: Origin::default(),
             allowed_schemas: credentials.schemas,
             ignores_binlog: spec.ignores_binlog,
         };
-        let (version, uuid) = session.who_is_there().await?;
-        let Some(flavor) = Flavor::of(&version) else {
+        let (version, uuid) = session.identify_server().await?;
+        let Some(flavor) = Flavor::new(&version) else {
             return Err(Error::Unsuitable {
                 object: format!("server {}", session.address),
                 found: version.into(),
@@ -145,7 +145,7 @@ impl Session {
     }
 
     /// Returns `VERSION()` and the server's UUID. The UUID is empty on MariaDB, which has no such variable.
-    async fn who_is_there(&mut self) -> Result<(String, String), Error> {
+    async fn identify_server(&mut self) -> Result<(String, String), Error> {
         const UNKNOWN_VARIABLE: u16 = 1193;
         let both = match self.first::<(String, String)>("SELECT VERSION(), @@server_uuid").await {
             Err(error) if error.server_code() == Some(UNKNOWN_VARIABLE) => {
@@ -176,7 +176,7 @@ impl Session {
 
     /// Detects whether the server is a managed cloud service. Until this is called, the server is assumed to be self-hosted.
     /// Detection is a separate step so that most logins avoid the extra query.
-    pub(crate) async fn recognize_hosting(&mut self) -> Result<(), Error> {
+    pub(crate) async fn detect_hosting(&mut self) -> Result<(), Error> {
         let variables = self.globals(&hosting::MARKERS).await?;
         self.flavor = self
             .flavor
@@ -205,8 +205,8 @@ impl Session {
     }
 
     fn execute_text<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<u64, Error>> {
-        let sql = self.marked(sql.as_bytes());
-        Box::pin(self.within(self.call_limit, "a statement", async move |conn| {
+        let sql = self.with_origin(sql.as_bytes());
+        Box::pin(self.with_timeout(self.call_limit, "a statement", async move |conn| {
             conn.query_drop(&*sql).await?;
             Ok(conn.affected_rows())
         }))
@@ -225,7 +225,7 @@ impl Session {
         &self.origin
     }
 
-    fn marked<'a>(&self, statement: &'a [u8]) -> Cow<'a, [u8]> {
+    fn with_origin<'a>(&self, statement: &'a [u8]) -> Cow<'a, [u8]> {
         let begins_with = |word: &&str| {
             let start = statement.get(..word.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
@@ -247,7 +247,7 @@ impl Session {
         let mut sql = String::from("SET @peer_statement = ");
         quote::push_hex(&mut sql, &[mark.as_bytes(), text].concat());
         sql.push_str("; PREPARE peer_statement FROM @peer_statement; EXECUTE peer_statement; DEALLOCATE PREPARE peer_statement");
-        self.within(limit, "a statement from the source", async |conn| conn.query_drop(sql).await)
+        self.with_timeout(limit, "a statement from the source", async |conn| conn.query_drop(sql).await)
             .await
     }
 
@@ -261,7 +261,7 @@ impl Session {
     where
         T: FromRow + Send + 'static,
     {
-        self.rows_up_to(ANSWER_BYTES_MAX, sql).await
+        self.rows_up_to(RESPONSE_BYTES_MAX, sql).await
     }
 
     /// Like `rows`, but with an explicit size limit, for results that grow with the size of the job.
@@ -278,7 +278,7 @@ impl Session {
     where
         T: FromRow + Send + 'static,
     {
-        let row = self.query(sql.as_ref(), ANSWER_BYTES_MAX, 1).await?.pop();
+        let row = self.query(sql.as_ref(), RESPONSE_BYTES_MAX, 1).await?.pop();
         row.map(|row| self.convert(row)).transpose()
     }
 
@@ -315,7 +315,7 @@ impl Session {
 
     /// Runs a closure on the raw driver connection, with `limit` as the timeout. `operation` names the call in errors. After a
     /// timeout the connection is in the middle of a response and must be dropped.
-    pub async fn within<T>(
+    pub async fn with_timeout<T>(
         &mut self,
         limit: Duration,
         operation: &'static str,
@@ -324,7 +324,7 @@ impl Session {
         self.call(limit, self.answer_bytes_max, operation, work).await
     }
 
-    /// Like `within`, but without a limit on the response size. `work` must therefore stream the response instead of holding all
+    /// Like `with_timeout`, but without a limit on the response size. `work` must therefore stream the response instead of holding all
     /// of it in memory.
     pub(crate) async fn scan<T>(
         &mut self,
@@ -345,7 +345,7 @@ impl Session {
         let calling = async {
             let mut driver = self.driver.lock().await;
             driver.was_used = true;
-            self.passage.limit_answer(bytes_max);
+            self.proxy.limit_response(bytes_max);
             work(&mut driver.conn).await
         };
         let outcome = timeout(limit, AssertUnwindSafe(calling).catch_unwind()).await;
@@ -375,7 +375,7 @@ impl Session {
         let driver = Arc::clone(&self.driver);
         self.pinging = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
-                tokio::time::sleep(PING_EVERY).await;
+                tokio::time::sleep(PING_INTERVAL).await;
                 let Ok(mut driver) = driver.try_lock() else { continue };
                 // A failed ping is not reported here. The next call finds the connection closed and returns the error.
                 if !std::mem::take(&mut driver.was_used) && driver.conn.ping().await.is_err() {
@@ -391,11 +391,11 @@ impl Session {
     }
 
     pub async fn ping(&mut self) -> Result<(), Error> {
-        self.ping_within(CONNECT_LIMIT).await
+        self.ping_within(CONNECT_TIMEOUT).await
     }
 
     pub async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
-        self.within(limit, "a ping", async |conn| conn.ping().await).await
+        self.with_timeout(limit, "a ping", async |conn| conn.ping().await).await
     }
 
     /// The server's `@@server_uuid` at connect, or a UUID that is derived for MariaDB.
@@ -415,7 +415,7 @@ impl Session {
 
     /// Returns whether the server's identity is verified; `None` if the login needed no password.
     pub fn identity(&self) -> Option<&Identity> {
-        self.passage.identity()
+        self.proxy.identity()
     }
 
     pub fn connection_id(&self) -> u32 {
@@ -489,7 +489,7 @@ async fn open(
     credentials: &Credentials,
     address: &str,
     packet_bytes_max: usize,
-) -> Result<(Conn, Passage), Error> {
+) -> Result<(Conn, DriverProxy), Error> {
     let options = OptsBuilder::default()
         .ip_or_hostname(spec.host.clone())
         .tcp_port(spec.port)
@@ -500,13 +500,13 @@ async fn open(
         .max_allowed_packet(Some(packet_bytes_max))
         .client_found_rows(false);
     let connecting = AssertUnwindSafe(driver_login::connect(spec, credentials, options)).catch_unwind();
-    let entered = timeout(CONNECT_LIMIT, connecting).await;
-    let (conn, passage) = entered
-        .map_err(|_| no_answer(address))?
+    let entered = timeout(CONNECT_TIMEOUT, connecting).await;
+    let (conn, proxy) = entered
+        .map_err(|_| timed_out(address))?
         .map_err(|_| driver_panic(address))?
         .map_err(at_connect)?;
     let conn = conn.map_err(|error| at_connect(classify(address, "connect", error)))?;
-    Ok((conn, passage))
+    Ok((conn, proxy))
 }
 
 /// A connection that is lost during the login counts as unreachable.
@@ -525,10 +525,10 @@ fn driver_panic(address: &str) -> Error {
     }
 }
 
-fn no_answer(address: &str) -> Error {
+fn timed_out(address: &str) -> Error {
     Error::Unreachable {
         address: address.into(),
-        reason: format!("no connection within {CONNECT_LIMIT:?}"),
+        reason: format!("no connection within {CONNECT_TIMEOUT:?}"),
     }
 }
 
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_port_is_unreachable_and_moves_the_task() {
+    async fn closed_port_is_unreachable_and_moves_the_task() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         drop(listener);

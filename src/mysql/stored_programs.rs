@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_create_statement_of_the_named_object_is_accepted() {
+    fn accepts_only_create_of_named_object() {
         let object = ServerObject {
             kind: ObjectKind::Procedure,
             scope: "shop".into(),

@@ -57,7 +57,7 @@ mod tests {
     use crate::core::table::schema::ColumnKind;
 
     #[test]
-    fn a_new_key_is_invisible_and_its_name_is_free() {
+    fn suggested_key_is_invisible_with_unused_name() {
         let mut columns = table_of(vec![ColumnKind::Year, ColumnKind::Year], 1).columns;
         let name = TableName::new("s", "t");
         assert_eq!(
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_for_prepared_transactions_names_them_and_ends_none() {
+    fn xa_advice_only_lists_transactions() {
         let advice = end_prepared(&["X'61',X'',1".into(), "X'62',X'',1".into()]);
         assert!(advice.ends_with("X'61',X'',1 and X'62',X'',1"), "{advice}");
         assert!(!advice.contains("ROLLBACK X'") && !advice.contains("COMMIT X'"), "{advice}");
     }
 
     #[test]
-    fn a_table_is_moved_into_a_schema_whose_name_fits() {
+    fn backup_schema_name_fits_limit() {
         let sql = move_aside(&TableName::new("s".repeat(64), "t"));
         assert!(sql.contains(&format!("`{}_before_peer`.`t`", "s".repeat(52))), "{sql}");
     }

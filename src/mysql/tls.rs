@@ -36,7 +36,7 @@ pub(super) fn is_used(spec: &DatabaseSpec, is_offered: bool) -> Result<bool, Err
 }
 
 /// Whether the job's TLS settings verify the server's identity.
-pub(super) fn proves_identity(spec: &DatabaseSpec) -> bool {
+pub(super) fn verifies_identity(spec: &DatabaseSpec) -> bool {
     spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
 }
 

@@ -20,9 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Loads the configured certificate files. If there are none, issues a certificate from the cluster's CA for this peer's host
 /// names and addresses.
-pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertificate>, KeyError> {
+pub(super) fn load(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertificate>, KeyError> {
     if let Some((certificate, private_key)) = &config.access.certificate {
-        return HttpsCertificate::of_files(certificate, private_key);
+        return HttpsCertificate::from_files(certificate, private_key);
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let mut names: BTreeSet<String> = [config.name.clone(), host.trim().to_owned(), "localhost".to_owned()].into();
@@ -30,7 +30,7 @@ pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertifica
     let addresses = [Some(config.listen_http), Some(config.listen_admin), config.advertise_peer];
     let addresses = addresses.into_iter().flatten().map(|address| address.ip());
     names.extend(addresses.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()));
-    HttpsCertificate::of_cluster(key, names.into_iter().collect())
+    HttpsCertificate::from_cluster(key, names.into_iter().collect())
 }
 
 /// Periodically reloads the certificate so that renewals take effect, and publishes its expiry time in `health`. Runs until
@@ -39,7 +39,7 @@ pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sen
     let report_end = || health.send_modify(|health| health.certificate_end_ms = certificate.end_ms());
     report_end();
     while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
-        match certificate.read_again() {
+        match certificate.reload() {
             Ok(true) => info!("now serving the renewed certificate"),
             Ok(false) => {}
             Err(error) => warn!(error = %error.fault(), "cannot reload the certificate; still serving the previous certificate"),

@@ -61,7 +61,7 @@ impl LoopGroup {
 }
 
 /// Wraps state that must survive the restarts of its loop, such as the receiving end of a queue.
-pub(super) fn kept<T>(state: T) -> Arc<Mutex<T>> {
+pub(super) fn shared_state<T>(state: T) -> Arc<Mutex<T>> {
     Arc::new(Mutex::new(state))
 }
 
@@ -88,7 +88,7 @@ pub(super) fn exchange_job_tables(
 }
 
 pub(super) fn watch_keys(loops: &LoopGroup, peer: &PeerHandle, config: &Config, key: ClusterKey, https: &Arc<HttpsCertificate>) {
-    let input = (config.key_file.clone(), kept(key), peer.me().clone(), https.clone());
+    let input = (config.key_file.clone(), shared_state(key), peer.me().clone(), https.clone());
     loops.run("key-file", &input, |(path, key, me, https), stop| async move {
         key_file::watch(path, &mut *key.lock().await, me, https, stop).await;
     });

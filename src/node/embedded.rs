@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use tempfile::TempDir;
 
 use crate::actors::requests::target_commands;
-use crate::commands::Asking;
+use crate::commands::RequestContext;
 use crate::commands::error::CommandError;
 use crate::commands::{self, Command, CommandAnswer};
 use crate::config::cluster::parse_cluster;
@@ -18,16 +18,16 @@ use crate::core::ids::Incarnation;
 use crate::core::ids::JobId;
 use crate::core::job::spec::JobSpec;
 use crate::core::supervision::PeerStage;
-use crate::gossip::keys::Leaving;
+use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
-use crate::node::parts::Parts;
+use crate::node::parts::RunningNode;
 use crate::node::{Mode, disable_core_dumps, ports};
 use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;
 use crate::transport::key::ClusterKey;
 
 pub(crate) struct EmbeddedPeer {
-    parts: Parts,
+    parts: RunningNode,
     _folder: TempDir,
 }
 
@@ -54,18 +54,18 @@ impl EmbeddedPeer {
             parse_cluster(text, Some(folder.path()), &Overrides::default(), "peer-copy").map_err(CommandError::failed)?;
         let key = ClusterKey::generate().and_then(|key| key.save(&config.key_file));
         key.map_err(|error| CommandError::failed(error.fault()))?;
-        credentials::keep_in(config.secrets.clone().with_passwords(passwords));
-        let parts = Parts::start(&config, &Mode::Start, None, &ports()).await?;
+        credentials::set_store(config.secrets.clone().with_passwords(passwords));
+        let parts = RunningNode::start(&config, &Mode::Start, None, &ports()).await?;
         parts.supervisor.enter(PeerStage::Serving).await;
         Ok(Self { parts, _folder: folder })
     }
 
     pub(crate) async fn run(&self, command: Command) -> Result<CommandAnswer, CommandError> {
-        let asking = Asking {
+        let context = RequestContext {
             caller: Caller::this_peer(),
             reason: String::new(),
         };
-        commands::answer(&self.parts.handle, &asking, command).await
+        commands::answer(&self.parts.handle, &context, command).await
     }
 
     /// Returns whether an earlier run of this job left its progress on the target. Errors are ignored here, because the job's
@@ -87,7 +87,7 @@ impl EmbeddedPeer {
 
     /// Stops the tasks gracefully, so that the fence is released.
     pub(crate) async fn stop(self) {
-        self.parts.stop_tasks(Leaving::ForGood).await;
+        self.parts.stop_tasks(Departure::Permanent).await;
         log::flush();
     }
 }

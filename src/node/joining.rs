@@ -23,9 +23,9 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Pause between two rounds over all seeds.
 const ROUND_DELAY: Duration = Duration::from_millis(300);
 /// Timeout for a member to connect back to this peer's advertised address. The member's own attempt times out after 5 s.
-const CALL_BACK_TIME_MAX: Duration = Duration::from_secs(10);
+const CALL_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(5);
-const CHECK_EVERY: Duration = Duration::from_secs(300);
+const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Returns once one seed has answered or the time is up.
 ///
@@ -64,7 +64,7 @@ pub(crate) async fn watch_addresses(endpoint: Endpoint, seeds: Vec<String>) {
                 error!(error = %fault, "this peer and its seed cannot form a cluster");
             }
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -86,11 +86,11 @@ async fn connect(endpoint: &Endpoint, seed: &str) -> Result<Option<Stream>, Tran
 /// inconclusive, and is not an error.
 async fn check_addresses(endpoint: &Endpoint, seed: &str, mut stream: Stream) -> Result<(), Fault> {
     let own = endpoint.advertise_addr().to_string();
-    let asking = async {
+    let context = async {
         stream.send(&Request::CallBack { address: own.clone() }).await?;
         stream.recv::<Response>().await
     };
-    let Ok(Ok(Response::CalledBack { is_reached, address })) = timeout(CALL_BACK_TIME_MAX, asking).await else {
+    let Ok(Ok(Response::CalledBack { is_reached, address })) = timeout(CALL_BACK_TIMEOUT, context).await else {
         return Ok(());
     };
     let (found, peer) = if !is_reached {

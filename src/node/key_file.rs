@@ -52,7 +52,7 @@ pub(super) async fn watch(
         if now == judged {
             continue;
         }
-        match take_up(&now, &path, key, &me, &certificate) {
+        match activate(&now, &path, key, &me, &certificate) {
             Ok(Some(next)) => {
                 info!(key = %next.fingerprint(), before = %key.fingerprint(), "reloaded the key file");
                 publish(&next, &me);
@@ -73,7 +73,7 @@ fn publish(key: &ClusterKey, me: &PeerContext) {
 }
 
 /// Activates the key from a changed file, and returns it. Returns `None` if the key is unchanged.
-fn take_up(
+fn activate(
     text: &[u8],
     path: &Path,
     key: &ClusterKey,
@@ -92,7 +92,7 @@ fn take_up(
         });
     }
     next.check_owner(me.name())?;
-    me.endpoint().take_up(&next)?;
-    certificate.take_up(&next)?;
+    me.endpoint().reload_key(&next)?;
+    certificate.reload_key(&next)?;
     Ok(Some(next))
 }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::gossip::keys::Leaving;
+use crate::gossip::keys::Departure;
 use crate::gossip::view::PeerFacts;
 use crate::store::database::Store;
 
@@ -44,7 +44,7 @@ pub(super) async fn remember(store: Arc<Store>, mut facts: watch::Receiver<Arc<V
 fn addresses(peers: &[PeerFacts]) -> Vec<String> {
     let members = peers
         .iter()
-        .filter(|peer| !peer.is_self && !peer.leaving.is_some_and(Leaving::is_final));
+        .filter(|peer| !peer.is_self && !peer.leaving.is_some_and(Departure::is_final));
     let mut addresses: Vec<String> = members.map(|peer| peer.address.to_string()).collect();
     addresses.sort();
     addresses.dedup();

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_on_all_addresses_is_published_at_one_that_others_can_call() {
+    fn wildcard_listener_advertises_routable_address() {
         let all: SocketAddr = "0.0.0.0:7420".parse().expect("an address");
         let found = find(all, &[]).expect("is found");
         assert!(found.port() == 7420 && !found.ip().is_unspecified(), "{found}");

@@ -23,7 +23,7 @@ use crate::actors::job_table::broadcast;
 use crate::actors::job_table::table::{JobTable, JobTableArgs};
 use crate::actors::peer::{JobActors, PeerArgs};
 use crate::actors::peer_context::{PeerContext, PeerContextArgs};
-use crate::actors::placement::reach::Reaching;
+use crate::actors::placement::reach::Prober;
 use crate::actors::ports::Ports;
 use crate::actors::supervisor::Supervisor;
 use crate::api::connection::ListenSocket;
@@ -41,9 +41,9 @@ use crate::core::job::record::JobRecord;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::supervision::PeerStage;
 use crate::gossip::attributes;
-use crate::gossip::keys::{Leaving, Profile};
+use crate::gossip::keys::{Departure, Profile};
 use crate::gossip::membership::{GOSSIP_COMPONENT, GOSSIP_INTERVAL, Membership, MembershipConfig};
-use crate::node::components::{self, LoopGroup, kept};
+use crate::node::components::{self, LoopGroup, shared_state};
 use crate::node::flags::NodeFlags;
 use crate::node::{Mode, certificate, known_peers, own_address, socket};
 use crate::store::access_store::AccessStore;
@@ -58,10 +58,10 @@ use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 
 /// How long the background loops may take to stop.
-const LOOPS_TIME_MAX: Duration = Duration::from_secs(8);
+const LOOPS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Timeout at shutdown for writing the last job table changes to disk (1 s) and pushing them to the other peers (1.5 s).
-const BROADCAST_TIME_MAX: Duration = Duration::from_millis(2500);
+const BROADCAST_TIMEOUT: Duration = Duration::from_millis(2500);
 
 fn refuse(fault: Fault) -> CommandError {
     CommandError::failed(fault)
@@ -74,7 +74,7 @@ fn not_started(error: impl std::fmt::Display) -> CommandError {
 /// Reads the configuration. In order of precedence: flags, environment, cluster.toml, defaults.
 pub(super) fn read_config(mode: &Mode, flags: &NodeFlags) -> Result<Config, CommandError> {
     let environment = Overrides::from_env(|name| std::env::var(name).ok());
-    let overrides = overrides_of(flags, mode).over(environment);
+    let overrides = overrides_of(flags, mode).with_fallback(environment);
     let config = load_cluster(flags.config_path().as_deref(), &overrides).map_err(CommandError::failed)?;
     if matches!(mode, Mode::Join { .. }) && config.seeds.is_empty() {
         return Err(CommandError::usage(
@@ -125,7 +125,7 @@ fn read_key(config: &Config, mode: &Mode) -> Result<ClusterKey, CommandError> {
     if *mode == Mode::Start && config.is_key_file_default {
         let made = ClusterKey::generate().and_then(|key| key.save(path).map(|()| key));
         let key = made.map_err(|error| refuse(error.fault()))?;
-        terminal::talk_line(&format!(
+        terminal::eprint_line(&format!(
             "created a new cluster key: {} (copy it to every peer that will join)",
             path.display()
         ));
@@ -159,7 +159,7 @@ impl Listeners {
         })
     }
 
-    pub(super) fn run_file(&self, parts: &Parts) -> RunFile {
+    pub(super) fn run_file(&self, parts: &RunningNode) -> RunFile {
         RunFile {
             pid: std::process::id(),
             name: parts.me.name().to_owned(),
@@ -171,13 +171,13 @@ impl Listeners {
     }
 
     /// Starts serving on the TCP listeners and on the Unix socket in `data_dir`.
-    pub(super) fn serve(self, parts: &Parts, config: &Config, metrics: Metrics) -> Result<LoopGroup, CommandError> {
+    pub(super) fn serve(self, parts: &RunningNode, config: &Config, metrics: Metrics) -> Result<LoopGroup, CommandError> {
         let runner: Arc<dyn CommandRunner> = Arc::new(parts.handle.clone());
         let access = &config.access;
         let callers = LocalCallers::new(access.group.clone().map(|group| (group, access.group_role)));
         let callers = match access.is_loopback_trusted {
             true => callers,
-            false => callers.only_on_the_socket(),
+            false => callers.socket_only(),
         };
         let mut webs = vec![("http-listener", parts.listen_socket(self.http)?)];
         match socket::listen(config) {
@@ -249,7 +249,7 @@ async fn bind(name: &str, address: SocketAddr) -> Result<TcpListener, CommandErr
 
 /// Creates `data_dir`, accessible only to its owner because job records contain passwords. Parent directories get the default
 /// mode, since other users may need to traverse them.
-fn make_data_dir(path: &Path) -> std::io::Result<()> {
+fn create_data_dir(path: &Path) -> std::io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -257,7 +257,7 @@ fn make_data_dir(path: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().mode(0o700).create(path)
 }
 
-pub(super) struct Parts {
+pub(super) struct RunningNode {
     pub(super) me: PeerContext,
     pub(super) handle: PeerHandle,
     store: Arc<Store>,
@@ -270,7 +270,7 @@ pub(super) struct Parts {
     certificate: Arc<HttpsCertificate>,
 }
 
-impl Parts {
+impl RunningNode {
     /// Wraps a TCP listener. Loopback listeners use plain TCP, because the kernel can identify the caller; all others use TLS.
     fn listen_socket(&self, listener: TcpListener) -> Result<ListenSocket, CommandError> {
         let is_loopback = listener
@@ -290,7 +290,7 @@ impl Parts {
         listeners: Option<&Listeners>,
         ports: &Ports,
     ) -> Result<Self, CommandError> {
-        make_data_dir(&config.data_dir).map_err(|error| {
+        create_data_dir(&config.data_dir).map_err(|error| {
             let what = format!("data_dir {}", config.data_dir.display());
             refuse(Fault::new(
                 ErrorCode::DataDirUnusable,
@@ -325,10 +325,12 @@ impl Parts {
             congestion: config.links.others.congestion,
             link_rate: config.links.rate_bytes_max(),
             memory_bytes: config.memory_bytes,
-            revoked: AccessStore::of(&store).revocations().map_err(|error| refuse(error.fault()))?,
+            revoked: AccessStore::new(&store)
+                .revocations()
+                .map_err(|error| refuse(error.fault()))?,
             ..EndpointConfig::new(config.listen_peer, node.clone(), key.clone(), config.cluster_name.clone())
         };
-        let certificate = certificate::of(config, &key).map_err(|error| refuse(error.fault()))?;
+        let certificate = certificate::load(config, &key).map_err(|error| refuse(error.fault()))?;
         let (endpoint, incoming) = Endpoint::bind(endpoint_config).map_err(|error| refuse(error.fault()))?;
         let own = endpoint.advertise_addr().to_string();
         let expects_others = seeds.iter().any(|seed| *seed != own);
@@ -367,7 +369,7 @@ impl Parts {
         let (loops, broadcast) = (LoopGroup::new(&supervisor), LoopGroup::new(&supervisor));
         let jobs = start_job_table(&me, &store, &supervisor, &broadcast)?;
         // Reachability must be published before placement first reads the roster.
-        let reaching = kept(Reaching::begin(me.clone(), jobs.watch()).await);
+        let reaching = shared_state(Prober::begin(me.clone(), jobs.watch()).await);
         let args = PeerArgs {
             access: start_access(&me, &store, &loops)?,
             me: me.clone(),
@@ -379,7 +381,7 @@ impl Parts {
         let (actors, handle) = JobActors::start(args).await.map_err(not_started)?;
         loops.run(
             "peer-requests",
-            &(kept(incoming), handle.clone()),
+            &(shared_state(incoming), handle.clone()),
             |(streams, peer), stop| async move {
                 incoming::run(&mut *streams.lock().await, peer, stop).await;
             },
@@ -407,7 +409,7 @@ impl Parts {
 
     /// Waits until gossip reveals an older running peer with the same identity, which means that this peer's `data_dir` is a
     /// copy. Then deletes the identity, so that this peer gets a new one at its next start.
-    pub(super) async fn found_cloned(&self) -> Fault {
+    pub(super) async fn clone_detected(&self) -> Fault {
         let original = self.me.membership().original().await;
         let fix = match self.store.forget_identity() {
             Ok(()) => "restart this peer with a unique name; it will get a new identity",
@@ -418,20 +420,24 @@ impl Parts {
     }
 
     /// Waits until this peer is asked to leave, and returns whether it leaves permanently or for a restart.
-    pub(super) async fn leave_asked(&self) -> Leaving {
-        self.handle.drain().leave_asked().await
+    pub(super) async fn leave_requested(&self) -> Departure {
+        self.handle.drain().leave_requested().await
     }
 
     /// Returns the kind of departure to announce if this peer stops without `peer node leave`: unplanned, unless the peer was
     /// drained.
-    pub(super) fn leaving_unasked(&self) -> Leaving {
+    pub(super) fn default_departure(&self) -> Departure {
         let is_drained = self
             .handle
             .view()
             .roster
             .iter()
             .any(|member| member.is_self && member.is_draining);
-        if is_drained { Leaving::ForGood } else { Leaving::Unplanned }
+        if is_drained {
+            Departure::Permanent
+        } else {
+            Departure::Unplanned
+        }
     }
 
     /// Hands the tasks over to other peers. Tasks that have not moved within `limit` are stopped by the shutdown that follows.
@@ -442,7 +448,7 @@ impl Parts {
     }
 
     /// Stops the tasks gracefully, and then everything that serves other peers. For a restart, the claims are kept.
-    pub(super) async fn stop_tasks(&self, leaving: Leaving) {
+    pub(super) async fn stop_tasks(&self, leaving: Departure) {
         self.supervisor.enter(PeerStage::Stopping).await;
         self.actors.stop(leaving).await;
         // The released claims must reach the other peers before this peer announces that it is leaving. Otherwise those peers
@@ -451,11 +457,11 @@ impl Parts {
             self.handle.jobs().close().await;
             self.broadcast.finished().await;
         };
-        if tokio::time::timeout(BROADCAST_TIME_MAX, broadcast).await.is_err() {
+        if tokio::time::timeout(BROADCAST_TIMEOUT, broadcast).await.is_err() {
             warn!("the latest changes were not pushed to every peer");
         }
         let stopped = async { tokio::join!(self.broadcast.stop(), self.loops.stop()) };
-        if tokio::time::timeout(LOOPS_TIME_MAX, stopped).await.is_err() {
+        if tokio::time::timeout(LOOPS_TIMEOUT, stopped).await.is_err() {
             warn!("open streams were aborted");
         }
     }
@@ -482,7 +488,7 @@ fn start_job_table(
     .map_err(not_started)?;
     let table = jobs.clone();
     supervisor.monitor("job-table", async move { table.ended().await });
-    let input = (me.clone(), jobs.watch(), kept(changed));
+    let input = (me.clone(), jobs.watch(), shared_state(changed));
     pushing.run("job-table-broadcast", &input, |(me, table, changed), stop| async move {
         broadcast::run(me, table, &mut *changed.lock().await, stop).await;
     });
@@ -490,12 +496,12 @@ fn start_job_table(
 }
 
 fn start_access(me: &PeerContext, store: &Arc<Store>, loops: &LoopGroup) -> Result<SharedAccess, CommandError> {
-    let tokens = Tokens::open(AccessStore::of(store)).map_err(|error| refuse(error.fault()))?;
-    let (audit, writer) = AuditLog::open(AccessStore::of(store)).map_err(|error| refuse(error.fault()))?;
+    let tokens = Tokens::open(AccessStore::new(store)).map_err(|error| refuse(error.fault()))?;
+    let (audit, writer) = AuditLog::open(AccessStore::new(store)).map_err(|error| refuse(error.fault()))?;
     let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
-    let revocations = Revocations::new(AccessStore::of(store), me.endpoint().revocations().clone());
+    let revocations = Revocations::new(AccessStore::new(store), me.endpoint().revocations().clone());
     let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
-    loops.run("audit-writer", &kept(writer), |writer, stop| async move {
+    loops.run("audit-writer", &shared_state(writer), |writer, stop| async move {
         writer.lock().await.run(stop).await
     });
     loops.run("access-exchange", &access, SharedAccess::run);
@@ -535,7 +541,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_in_use_is_reported_with_its_flag() {
+    async fn port_in_use_is_reported_with_its_flag() {
         let taken = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = taken.local_addr().expect("bound");
         let refused = bind("http", address).await.expect_err("in use").to_string();
@@ -546,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_joins_through_the_seeds_of_its_file() {
+    fn join_uses_seeds_from_config() {
         let folder = tempfile::tempdir().expect("a folder");
         let join = |text: &str| {
             let path = folder.path().join("cluster.toml");

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_reaches_a_socket_with_a_path() {
+    fn notifies_path_socket() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let address = SocketAddr::from_pathname(&path).unwrap();
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn an_at_sign_names_an_abstract_socket() {
+    fn notifies_abstract_socket() {
         let name = format!("peer-notify-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         assert_eq!(received_at(&address, format!("@{name}").as_ref()), b"READY=1");

@@ -24,7 +24,7 @@ const REFUSED_KEPT_MAX: u64 = 1_000;
 /// Suffix appended to a peer's id to name its list of refused or failed commands. Peer ids never contain a slash.
 const REFUSED: &str = "/refused";
 /// Suffix appended to a peer's id to name its list of requests from other peers.
-const OF_PEERS: &str = "/peers";
+const PEER_REQUESTS: &str = "/peers";
 /// Upper bound for entry numbers. No peer writes this many entries, so a larger number can only come from an attacker who is
 /// trying to use up the number range.
 const NUMBER_MAX: u64 = 1 << 48;
@@ -36,7 +36,7 @@ pub struct AccessStore {
 }
 
 impl AccessStore {
-    pub fn of(store: &Store) -> Self {
+    pub fn new(store: &Store) -> Self {
         Self { store: store.clone() }
     }
 
@@ -64,7 +64,7 @@ impl AccessStore {
     pub fn append_audit(&self, entries: &[AuditEntry]) -> Result<AuditSeen, StoreError> {
         let (done, _) = self.store.identity();
         let refused = NodeId(format!("{}{REFUSED}", done.0));
-        let of_peers = NodeId(format!("{}{OF_PEERS}", done.0));
+        let of_peers = NodeId(format!("{}{PEER_REQUESTS}", done.0));
         self.store.write(|txn| {
             let mut table = txn.open_table(AUDIT)?;
             let mut newest_of = AuditSeen::new();
@@ -230,11 +230,11 @@ mod tests {
     }
 
     fn store(folder: &tempfile::TempDir, id: &str) -> AccessStore {
-        AccessStore::of(&Store::open(&folder.path().join(id), || NodeId(id.into())).expect("a store"))
+        AccessStore::new(&Store::open(&folder.path().join(id), || NodeId(id.into())).expect("a store"))
     }
 
     #[test]
-    fn two_stores_have_the_same_audit_once_each_took_what_it_lacks() {
+    fn audit_logs_converge_after_exchange() {
         let folder = tempfile::tempdir().expect("a folder");
         let (a, b) = (store(&folder, "a"), store(&folder, "b"));
         a.append_audit(&[entry("1"), entry("3")]).expect("is written");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_entries_of_a_peer_are_kept() {
+    fn newest_entries_of_a_peer_are_kept() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder, "a");
         let of_store = |store: &AccessStore| store.audit_seen().expect("reads");

@@ -51,16 +51,16 @@ impl Store {
     /// Opens the store in `dir`, creating both if necessary, and increments the generation. `new_id` is called only if the store
     /// has no identity yet. If an existing file is rejected, it is left unchanged.
     pub fn open(dir: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StoreError> {
-        make_folder(dir)?;
+        create_dir(dir)?;
         let path = dir.join(FILE_NAME);
-        make_private_file(&path)?;
+        create_private_file(&path)?;
         let database = open_checked(&path)?;
         check_format(&database, &path)?;
         let (node_id, generation) = write(&database, &path, |txn| {
             txn.open_table(NUMBERS)?.insert(FORMAT_KEY, FORMAT)?;
             crate::store::job_store::create_tables(txn)?;
             crate::store::access_store::create_tables(txn)?;
-            identity::count_start(txn, new_id)
+            identity::next_generation(txn, new_id)
         })?;
         Ok(Self {
             database: Arc::new(RwLock::new(Some(database))),
@@ -132,7 +132,7 @@ impl Store {
             None => Err(self.closed()),
         };
         if written.is_err() {
-            self.open_again();
+            self.reopen();
         }
         written
     }
@@ -149,7 +149,7 @@ impl Store {
     }
 
     /// Reopens the database if necessary. After an I/O error, such as a full disk, redb rejects all writes until it is reopened.
-    fn open_again(&self) {
+    fn reopen(&self) {
         let is_well = |database: &Database| database.begin_write().is_ok_and(|txn| txn.abort().is_ok());
         if self.opened().as_ref().is_some_and(is_well) {
             return;
@@ -173,7 +173,7 @@ impl Store {
         let txn = database.begin_read().map_err(redb::Error::from);
         txn.and_then(|txn| work(&txn)).map_err(|error| match error {
             redb::Error::Io(error) => failed("read", &self.path, &error),
-            error => damaged(&self.path, error),
+            error => corrupt(&self.path, error),
         })
     }
 }
@@ -196,14 +196,14 @@ fn write<T>(
     })
 }
 
-pub(super) fn make_folder(dir: &Path) -> Result<(), StoreError> {
+pub(super) fn create_dir(dir: &Path) -> Result<(), StoreError> {
     // Job records contain passwords, so a new directory is accessible only to its owner. An existing directory keeps its mode.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| failed("make", dir, &error))
 }
 
 /// Creates the empty file with mode 0600 before the database writes to it, and syncs its directory entry.
-fn make_private_file(path: &Path) -> Result<(), StoreError> {
+fn create_private_file(path: &Path) -> Result<(), StoreError> {
     let made = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     match made {
         Ok(file) => {
@@ -230,7 +230,7 @@ pub(super) fn failed(operation: &'static str, path: &Path, error: &io::Error) ->
     }
 }
 
-fn damaged(path: &Path, reason: impl ToString) -> StoreError {
+fn corrupt(path: &Path, reason: impl ToString) -> StoreError {
     StoreError::Damaged {
         path: path.to_owned(),
         reason: reason.to_string(),
@@ -249,20 +249,20 @@ fn open_checked(path: &Path) -> Result<Database, StoreError> {
     match catch_unwind(AssertUnwindSafe(open)) {
         Ok(Ok(database)) => Ok(database),
         Ok(Err(error)) => Err(refusal(path, error)),
-        Err(panic) => Err(damaged(path, panic_text(panic.as_ref()))),
+        Err(panic) => Err(corrupt(path, panic_text(panic.as_ref()))),
     }
 }
 
 fn refusal(path: &Path, error: DatabaseError) -> StoreError {
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => StoreError::InUse { path: path.to_owned() },
-        DatabaseError::Storage(StorageError::Io(error)) if !is_damage(error.kind()) => failed("open", path, &error),
-        error => damaged(path, error),
+        DatabaseError::Storage(StorageError::Io(error)) if !is_corruption(error.kind()) => failed("open", path, &error),
+        error => corrupt(path, error),
     }
 }
 
 /// Returns whether an I/O error means that the file is damaged. redb reports a bad header or a truncated file as I/O errors.
-fn is_damage(kind: io::ErrorKind) -> bool {
+fn is_corruption(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
@@ -284,7 +284,7 @@ fn check_format(database: &Database, path: &Path) -> Result<(), StoreError> {
             Err(error) => Err(error.into()),
         }
     };
-    match found().map_err(|error| damaged(path, error))? {
+    match found().map_err(|error| corrupt(path, error))? {
         Some(found) if found != FORMAT => Err(StoreError::UnknownFormat {
             path: path.to_owned(),
             found,
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_another_format_or_without_one_is_refused() {
+    fn unknown_or_missing_format_is_rejected() {
         for format in [None, Some(FORMAT + 1)] {
             let dir = tempfile::tempdir().expect("a folder");
             let open = || Store::open(dir.path(), || NodeId("n".into()));

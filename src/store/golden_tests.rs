@@ -22,7 +22,7 @@ fn golden_records() -> impl Iterator<Item = (&'static str, &'static str, JobReco
 }
 
 #[test]
-fn the_golden_job_table_keeps_its_bytes_and_hashes() {
+fn golden_job_table_keeps_its_bytes_and_hashes() {
     let records = Vec::from_iter(golden_records());
     for (digest, json, record) in &records {
         assert_eq!(serde_json::to_string(record).expect("a record serializes"), *json);
@@ -38,7 +38,7 @@ fn the_golden_job_table_keeps_its_bytes_and_hashes() {
 }
 
 #[test]
-fn the_golden_store_opens_with_its_identity_jobs_and_tokens() {
+fn golden_store_opens_with_its_identity_jobs_and_tokens() {
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::write(dir.path().join(FILE_NAME), zstd::decode_all(STORE).expect("zstd")).expect("a file");
     let store = Store::open(dir.path(), || panic!("the store has an identity")).expect("the store opens");
@@ -48,6 +48,6 @@ fn the_golden_store_opens_with_its_identity_jobs_and_tokens() {
     let unclaimed = golden_records().filter_map(|(_, _, record)| record.claim.is_none().then_some(record));
     assert_eq!(jobs.records, Vec::from_iter(unclaimed));
 
-    let tokens = AccessStore::of(&store).tokens().expect("the tokens load");
-    assert_eq!(Vec::from_iter(tokens.living().map(|(name, _)| name)), ["ci"]);
+    let tokens = AccessStore::new(&store).tokens().expect("the tokens load");
+    assert_eq!(Vec::from_iter(tokens.active().map(|(name, _)| name)), ["ci"]);
 }

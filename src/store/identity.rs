@@ -9,7 +9,10 @@ use crate::store::database::{NUMBERS, TEXTS};
 
 /// Increments the generation, which is 1 at the first start, and returns it with the node id. `new_id` creates the id if there is
 /// none.
-pub(super) fn count_start(txn: &WriteTransaction, new_id: impl FnOnce() -> NodeId) -> Result<(NodeId, Generation), redb::Error> {
+pub(super) fn next_generation(
+    txn: &WriteTransaction,
+    new_id: impl FnOnce() -> NodeId,
+) -> Result<(NodeId, Generation), redb::Error> {
     let mut texts = txn.open_table(TEXTS)?;
     let known = texts.get("node_id")?.map(|value| value.value().to_owned());
     let node_id = match known {

@@ -48,7 +48,7 @@ impl Store {
             }
         }
         if !bad.is_empty() {
-            self.write(|txn| set_aside(txn, &bad, generation.0))?;
+            self.write(|txn| quarantine(txn, &bad, generation.0))?;
         }
         let quarantined = self.read(all_quarantined)?;
         let quarantined = quarantined.into_iter().map(explain::<R>).collect();
@@ -103,7 +103,7 @@ fn all_quarantined(txn: &redb::ReadTransaction) -> Result<Vec<(String, u64, Vec<
     Ok(all)
 }
 
-fn set_aside(txn: &WriteTransaction, bad: &[(String, Vec<u8>)], generation: u64) -> Result<(), redb::Error> {
+fn quarantine(txn: &WriteTransaction, bad: &[(String, Vec<u8>)], generation: u64) -> Result<(), redb::Error> {
     let mut jobs = txn.open_table(JOBS)?;
     let mut quarantine = txn.open_table(QUARANTINE)?;
     for (name, bytes) in bad {

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::GtidSet;
-use crate::store::database::{failed, make_folder, sync_folder};
+use crate::core::stream::gtid_set::TransactionSet;
+use crate::store::database::{create_dir, failed, sync_folder};
 use crate::store::{Store, StoreError};
 
 /// Maximum bytes of binlog in one frame.
@@ -46,7 +46,7 @@ impl RelayFolder {
     }
 
     /// Returns the log of a job, which may be empty.
-    pub fn of(&self, job: &JobId) -> RelayLog {
+    pub fn log_of(&self, job: &JobId) -> RelayLog {
         RelayLog {
             path: self
                 .path
@@ -76,9 +76,9 @@ pub struct RelaySegment {
     pub number: u64,
     pub server_uuid: String,
     /// The GTID set at which the dump started. These transactions are not in the segment.
-    pub from: GtidSet,
+    pub from: TransactionSet,
     /// The transactions that the segment contains completely.
-    pub gtids: GtidSet,
+    pub gtids: TransactionSet,
     pub fingerprint: Fingerprint,
     /// Length of the dump in bytes, up to the end of its last complete transaction.
     pub bytes: u64,
@@ -113,7 +113,7 @@ impl RelayLog {
 
     /// Creates a segment's file, overwriting any file with the same number that a crash left behind.
     pub fn create(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
-        make_folder(&self.path)?;
+        create_dir(&self.path)?;
         let file = self.file(segment, |path| File::create(path))?;
         file.commit(segment)?;
         Ok(file)
@@ -167,7 +167,7 @@ impl SegmentFile {
         for piece in bytes.chunks(FRAME_BYTES) {
             let (nonce, mut sealed) = (rand::random::<[u8; NONCE_LEN]>(), piece.to_vec());
             self.key
-                .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), self.place(), &mut sealed)
+                .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), self.associated_data(), &mut sealed)
                 .expect("a frame is small");
             let frame = [&(piece.len() as u32).to_be_bytes()[..], &nonce, &sealed].concat();
             self.file
@@ -210,14 +210,14 @@ impl SegmentFile {
         let mut bytes = vec![0; length + MAX_TAG_LEN];
         self.file.read_exact(&mut bytes)?;
         self.key
-            .open_in_place(Nonce::assume_unique_for_key(nonce), self.place(), &mut bytes)
+            .open_in_place(Nonce::assume_unique_for_key(nonce), self.associated_data(), &mut bytes)
             .map_err(|_| io::Error::other("the file is damaged or was written by another peer"))?;
         bytes.truncate(length);
         self.offset += length as u64;
         Ok(bytes)
     }
 
-    fn place(&self) -> Aad<String> {
+    fn associated_data(&self) -> Aad<String> {
         Aad::from(format!("{} {}", self.label, self.offset))
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::store::StoreError;
-use crate::store::database::{failed, make_folder};
+use crate::store::database::{create_dir, failed};
 
 pub const SPILL_FOLDER_NAME: &str = "spill";
 
@@ -27,7 +27,7 @@ impl SpillFolder {
     /// Creates the spill directory in `dir`, and empties it. Call this once, from the process that has the store in `dir` open.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join(SPILL_FOLDER_NAME);
-        make_folder(&path)?;
+        create_dir(&path)?;
         let left = fs::read_dir(&path).map_err(|error| failed("read", &path, &error))?;
         for entry in left {
             let file = entry.map_err(|error| failed("read", &path, &error))?.path();
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spilled_file_has_no_name_and_a_start_leaves_nothing_of_the_last() {
+    fn spill_files_are_anonymous_and_cleared_at_startup() {
         let dir = tempfile::tempdir().unwrap();
         let spill = SpillFolder::open(dir.path()).unwrap();
         let mut file = spill.file().unwrap();

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_value_is_found_in_memory_and_on_disk() {
+    fn newest_value_is_found_in_memory_and_on_disk() {
         let dir = tempfile::tempdir().expect("a folder");
         let mut map = SpillMap::new(SpillFolder::open(dir.path()).expect("a folder"));
         for (key, value) in [(1, vec![1]), (2, vec![2]), (3, vec![3; MEMORY_BYTES]), (2, vec![4])] {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn c4_the_file_does_not_outgrow_its_limit() {
+    fn file_size_is_limited() {
         let folder = tempfile::tempdir().unwrap();
         let mut map = SpillMap::new(SpillFolder::open(folder.path()).unwrap().limited_to(1 << 20));
         let refused = (0..100_u8).find_map(|key| map.insert(vec![key], vec![1; 1 << 20]).err());

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_word_is_refused_with_what_it_was() {
+    fn invalid_filter_is_quoted_in_error() {
         for filter in ["peer=loud", "debgu"] {
             let text = init(Some(filter), LogFormat::Text).expect_err("no such level").to_string();
             assert!(text.contains(filter), "{text}");

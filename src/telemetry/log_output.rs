@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_could_not_be_written_are_counted_and_the_log_goes_on() {
+    fn write_failures_are_counted_and_logging_continues() {
         let written = Arc::new(Mutex::new(String::new()));
         let mut output = LogOutput::start(
             Full {

@@ -64,7 +64,7 @@ impl ScrapeSamples {
 }
 
 impl CounterSeries {
-    pub fn of(&self, value: &str) -> Counter {
+    pub fn with_label(&self, value: &str) -> Counter {
         counter!(self.name, self.label => value.to_owned())
     }
 }
@@ -73,7 +73,7 @@ impl GaugeSeries {
     /// Returns the gauge for this label value. It is set to NaN (unknown) when the guard is dropped, so a task that moves to
     /// another peer leaves no stale value.
     #[must_use]
-    pub fn of(&self, value: &str) -> GaugeGuard {
+    pub fn with_label(&self, value: &str) -> GaugeGuard {
         GaugeGuard(gauge!(self.name, self.label => value.to_owned()))
     }
 }
@@ -106,7 +106,7 @@ impl From<Counter> for SecondsCounter {
 
 impl SecondsCounter {
     /// Increments the counter by the growth of `total_ms` since the last call, in whole seconds.
-    pub fn follow(&mut self, total_ms: u64) {
+    pub fn update(&mut self, total_ms: u64) {
         let new_s = (total_ms / 1000).saturating_sub(self.counted_s);
         self.counter.increment(new_s);
         self.counted_s += new_s;
@@ -492,7 +492,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_the_house_rule_and_carry_a_text() {
+    fn metrics_follow_naming_rules_and_have_help() {
         let counters = COUNTERS.iter().map(|s| (s.name, s.help));
         let scraped = SCRAPE_GAUGES.iter().map(|s| (s.name, s.help));
         let gauges = GAUGES.iter().map(|s| (s.name, s.help)).chain(scraped);
@@ -510,12 +510,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_is_rendered_and_a_dropped_gauge_is_unknown() {
+    fn renders_counters_and_unsets_dropped_gauge() {
         let (recorder, rendered) = Metrics::detached();
         metrics::with_local_recorder(&recorder, || {
             describe();
-            APPLIER_ROWS.of("orders").increment(3);
-            let lag = APPLIER_LAG.of("orders");
+            APPLIER_ROWS.with_label("orders").increment(3);
+            let lag = APPLIER_LAG.with_label("orders");
             lag.set(1.5);
             assert!(rendered.render().contains("peer_applier_lag_seconds{task=\"orders\"} 1.5"));
         });

@@ -14,19 +14,19 @@ const EXIT_FAILED: i32 = 1;
 const EXIT_PIPE: i32 = 141;
 
 /// Prints text to stdout, without control characters that could affect the terminal.
-pub(crate) fn put(text: &str) {
+pub(crate) fn print(text: &str) {
     let mut stdout = io::stdout().lock();
     if let Err(error) = stdout.write_all(printable(text).as_bytes()).and_then(|()| stdout.flush()) {
         if error.kind() == ErrorKind::BrokenPipe {
             process::exit(EXIT_PIPE);
         }
-        talk(&format!("cannot write to standard output: {error}\n"));
+        eprint(&format!("cannot write to standard output: {error}\n"));
         process::exit(EXIT_FAILED);
     }
 }
 
-pub(crate) fn line(text: &str) {
-    put(&format!("{text}\n"));
+pub(crate) fn print_line(text: &str) {
+    print(&format!("{text}\n"));
 }
 
 /// A block of text on the terminal that is redrawn in place.
@@ -37,7 +37,7 @@ pub(crate) struct LiveScreen {
 
 impl LiveScreen {
     /// Creates a live screen below the existing output. Returns `None` if stdout is not a terminal.
-    pub(crate) fn of_stdout() -> Option<Self> {
+    pub(crate) fn stdout() -> Option<Self> {
         io::stdout().is_terminal().then_some(Self { lines: 0 })
     }
 
@@ -61,11 +61,11 @@ impl LiveScreen {
 }
 
 /// Writes text to stderr, and ignores write errors.
-pub(crate) fn talk(text: &str) {
+pub(crate) fn eprint(text: &str) {
     let mut stderr = io::stderr().lock();
     let _ = stderr.write_all(printable(text).as_bytes()).and_then(|()| stderr.flush());
 }
 
-pub(crate) fn talk_line(text: &str) {
-    talk(&format!("{text}\n"));
+pub(crate) fn eprint_line(text: &str) {
+    eprint(&format!("{text}\n"));
 }

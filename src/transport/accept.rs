@@ -21,7 +21,7 @@ use crate::core::ids::NodeId;
 use crate::transport::endpoint::IncomingStream;
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
-use crate::transport::hello::{HelloRefusal, Local, judge, priority};
+use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
 use crate::wire::message::{Hello, HelloAnswer};
@@ -35,7 +35,7 @@ pub const WAITING_MAX: usize = 64;
 const CONNECTIONS_MAX: usize = 1024;
 
 /// Timeout for a handshake and for a hello. It matches how long the other side waits.
-const WELCOME_WITHIN: Duration = Duration::from_secs(5);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum interval between log lines for the same refusal reason.
 const QUIET: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ pub struct Acceptor {
 }
 
 struct AcceptContext {
-    local: Local,
+    local: LocalIdentity,
     streams: mpsc::Sender<IncomingStream>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -58,7 +58,7 @@ struct AcceptContext {
 impl Acceptor {
     pub fn new(
         endpoint: quinn::Endpoint,
-        local: Local,
+        local: LocalIdentity,
         streams: mpsc::Sender<IncomingStream>,
         handshakes: Handshakes,
         stop: CancellationToken,
@@ -128,7 +128,7 @@ impl AcceptContext {
     /// Completes the handshake of one connection, then accepts its streams until it closes.
     async fn serve(self: Arc<Self>, incoming: quinn::Incoming, handshake: Handshake) {
         let addr = incoming.remote_address();
-        let (connection, peer) = match timeout(WELCOME_WITHIN, shake_hands(incoming, addr, &self.local)).await {
+        let (connection, peer) = match timeout(WELCOME_TIMEOUT, complete_handshake(incoming, addr, &self.local)).await {
             Ok(Ok(known)) => known,
             Ok(Err(error)) => {
                 if matches!(
@@ -146,12 +146,12 @@ impl AcceptContext {
         while let Ok((send, recv)) = connection.accept_bi().await {
             let (context, peer, connection) = (self.clone(), peer.clone(), connection.clone());
             self.tasks.spawn(async move {
-                let welcome = timeout(WELCOME_WITHIN, context.welcome(connection, peer, (send, recv)));
+                let welcome = timeout(WELCOME_TIMEOUT, context.accept_stream(connection, peer, (send, recv)));
                 // Ignore errors. Either the other side disconnected, or it was refused and has been notified.
                 let _ = context.stop.run_until_cancelled(welcome).await;
             });
         }
-        self.local.revocations.note_end(&connection);
+        self.local.revocations.on_close(&connection);
         // If either side rejects the other's certificate, the failure is visible only in the connection's close reason.
         let ended = connection
             .close_reason()
@@ -162,7 +162,7 @@ impl AcceptContext {
     }
 
     /// Reads and answers the hello of one stream, then queues the stream for its consumer.
-    async fn welcome(
+    async fn accept_stream(
         &self,
         connection: Arc<Connection>,
         peer: NodeId,
@@ -171,7 +171,7 @@ impl AcceptContext {
         let addr = connection.remote_address();
         let mut stream = Stream::new(halves, connection, self.local.send_window_max, peer.clone());
         let hello: Hello = stream.recv().await?;
-        if let Err(HelloRefusal { code, text }) = judge(&self.local, &hello, &peer) {
+        if let Err(HelloRefusal { code, text }) = validate(&self.local, &hello, &peer) {
             self.refusals.log(addr, code, &text);
             stream
                 .send(&HelloAnswer::Refused {
@@ -196,10 +196,10 @@ impl AcceptContext {
     }
 }
 
-async fn shake_hands(
+async fn complete_handshake(
     incoming: quinn::Incoming,
     addr: SocketAddr,
-    local: &Local,
+    local: &LocalIdentity,
 ) -> Result<(Arc<Connection>, NodeId), TransportError> {
     let failed = |error: quinn::ConnectionError| TransportError::from_connection(addr, &error);
     let connection = incoming.accept().map_err(failed)?.await.map_err(failed)?;
@@ -215,13 +215,13 @@ struct Refusals {
 
 impl Refusals {
     fn log(&self, addr: SocketAddr, code: ErrorCode, text: &str) {
-        if let Some(held_back) = self.pass(code, Instant::now()) {
+        if let Some(held_back) = self.admit(code, Instant::now()) {
             warn!(address = %addr, reason = %code, error = text, held_back, "another peer was refused");
         }
     }
 
     /// If a line may be logged now, returns how many lines were suppressed.
-    fn pass(&self, code: ErrorCode, now: Instant) -> Option<u64> {
+    fn admit(&self, code: ErrorCode, now: Instant) -> Option<u64> {
         let mut by_code = self.by_code.lock().unwrap_or_else(PoisonError::into_inner);
         match by_code.get_mut(&code) {
             Some((last, held_back)) if now.duration_since(*last) < QUIET => {
@@ -242,13 +242,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_logged_once_in_ten_seconds_and_says_how_often_it_came() {
+    fn refusal_logging_is_rate_limited() {
         let refusals = Refusals::default();
         let start = Instant::now();
-        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start), Some(0));
-        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
-        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
-        assert_eq!(refusals.pass(ErrorCode::ClusterNameMismatch, start + QUIET / 2), Some(0));
-        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET), Some(2));
+        assert_eq!(refusals.admit(ErrorCode::ClusterKeyMismatch, start), Some(0));
+        assert_eq!(refusals.admit(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
+        assert_eq!(refusals.admit(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
+        assert_eq!(refusals.admit(ErrorCode::ClusterNameMismatch, start + QUIET / 2), Some(0));
+        assert_eq!(refusals.admit(ErrorCode::ClusterKeyMismatch, start + QUIET), Some(2));
     }
 }

@@ -20,7 +20,7 @@ use crate::core::link::congestion::Congestion;
 use crate::transport::accept::{Acceptor, WAITING_MAX};
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::Handshakes;
-use crate::transport::hello::{Local, greet};
+use crate::transport::hello::{LocalIdentity, greet};
 use crate::transport::key::{ClusterKey, KeyError};
 use crate::transport::links::{Link, Links};
 use crate::transport::quic;
@@ -29,15 +29,15 @@ use crate::transport::stream::Stream;
 use crate::wire::message::{self, Request, Response, StreamKind};
 
 /// Overall timeout for opening a stream. It is shorter than any timeout in the layers above.
-const OPEN_WITHIN: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for opening a stream on an existing connection, whose peer may have been killed. If it expires, a new connection is
-/// tried for the rest of [`OPEN_WITHIN`]. The timeout covers ten round trips on the slowest known links, plus delays on a busy
+/// tried for the rest of [`OPEN_TIMEOUT`]. The timeout covers ten round trips on the slowest known links, plus delays on a busy
 /// peer.
-const REUSED_WITHIN: Duration = Duration::from_secs(2);
+const REUSED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a shutdown waits for the other peers to be notified.
-const SHUT_DOWN_WITHIN: Duration = Duration::from_secs(1);
+const SHUT_DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Default of `limits.memory`.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -45,7 +45,7 @@ const MEMORY_BYTES: u64 = 64 << 20;
 /// QUIC application code for a clean close.
 const LEAVING: VarInt = VarInt::from_u32(0);
 
-const _: () = assert!(REUSED_WITHIN.as_millis() * 2 < OPEN_WITHIN.as_millis());
+const _: () = assert!(REUSED_TIMEOUT.as_millis() * 2 < OPEN_TIMEOUT.as_millis());
 
 #[derive(Clone, Debug)]
 pub struct EndpointConfig {
@@ -102,7 +102,7 @@ struct Shared {
     client: Mutex<quinn::ClientConfig>,
     congestion: Congestion,
     windows: quic::Windows,
-    local: Local,
+    local: LocalIdentity,
     local_addr: SocketAddr,
     advertise: Option<SocketAddr>,
     links: Links,
@@ -149,7 +149,7 @@ impl Endpoint {
     /// # Errors
     /// The port, the key or the node id cannot be used.
     pub fn bind(config: EndpointConfig) -> Result<(Self, IncomingStreams), TransportError> {
-        let windows = quic::Windows::of(config.memory_bytes);
+        let windows = quic::Windows::new(config.memory_bytes);
         let quic::Bound { endpoint, client } = quic::bind(&config, windows)?;
         let bind_error = |error: std::io::Error| TransportError::Bind {
             addr: config.listen,
@@ -167,7 +167,7 @@ impl Endpoint {
         } = config;
         let revocations = RevocationFilter::default();
         revocations.set_list(revoked);
-        let local = Local {
+        let local = LocalIdentity {
             node_id,
             cluster_name,
             wire_version,
@@ -229,12 +229,12 @@ impl Endpoint {
     /// # Errors
     /// The key, cluster name or version does not match, the peer does not answer, or this endpoint is shut down.
     pub async fn open(&self, addr: SocketAddr, kind: StreamKind) -> Result<Stream, TransportError> {
-        let opened = timeout(OPEN_WITHIN, self.open_unbounded(addr, kind)).await;
+        let opened = timeout(OPEN_TIMEOUT, self.open_unbounded(addr, kind)).await;
         opened.unwrap_or_else(|_| {
             self.shared.links.forget(addr);
             Err(TransportError::TimedOut {
                 addr,
-                after: OPEN_WITHIN,
+                after: OPEN_TIMEOUT,
             })
         })
     }
@@ -244,7 +244,7 @@ impl Endpoint {
     /// # Errors
     /// Any error of `open`. Also fails if the stream ends before the response, which happens if the other peer's version does not
     /// know the request.
-    pub async fn ask(&self, addr: SocketAddr, question: &Request) -> Result<Response, TransportError> {
+    pub async fn request(&self, addr: SocketAddr, question: &Request) -> Result<Response, TransportError> {
         let mut stream = self.open(addr, StreamKind::Control).await?;
         stream.send(question).await?;
         stream.recv().await
@@ -263,8 +263,8 @@ impl Endpoint {
         if !link.is_reused {
             return greet(&link.connection, &self.shared.local, kind).await;
         }
-        match timeout(REUSED_WITHIN, greet(&link.connection, &self.shared.local, kind)).await {
-            Ok(Err(error)) if !error.is_loss() => Err(error),
+        match timeout(REUSED_TIMEOUT, greet(&link.connection, &self.shared.local, kind)).await {
+            Ok(Err(error)) if !error.is_connection_lost() => Err(error),
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(_)) | Err(_) => {
                 self.shared.links.forget(addr);
@@ -292,7 +292,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// The key cannot be used. Nothing is changed.
-    pub fn take_up(&self, key: &ClusterKey) -> Result<(), KeyError> {
+    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), KeyError> {
         let Shared { congestion, windows, .. } = &*self.shared;
         let (client, server) = quic::configs(key, self.node_id(), *congestion, *windows)?;
         self.shared.endpoint.set_server_config(Some(server));
@@ -318,7 +318,7 @@ impl Endpoint {
             self.shared.tasks.wait().await;
         };
         // A peer that cannot be notified detects the loss by itself.
-        let _ = timeout(SHUT_DOWN_WITHIN, peers_notified).await;
+        let _ = timeout(SHUT_DOWN_TIMEOUT, peers_notified).await;
     }
 }
 

@@ -98,7 +98,7 @@ impl TransportError {
     }
 
     /// Returns whether a new connection might succeed where this one failed.
-    pub fn is_loss(&self) -> bool {
+    pub fn is_connection_lost(&self) -> bool {
         matches!(self, Self::TimedOut { .. } | Self::Lost { .. } | Self::Ended { .. })
     }
 
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_keeps_the_code_it_came_with() {
+    fn refusal_keeps_error_code() {
         let refused = |code: ErrorCode| TransportError::Refused {
             addr: addr(),
             code,
@@ -246,12 +246,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_is_tried_again_and_a_foreign_key_is_not() {
+    fn connection_loss_is_retried_but_key_mismatch_is_not() {
         let lost = TransportError::from_connection(addr(), &quinn::ConnectionError::Reset);
-        assert!(lost.is_loss());
+        assert!(lost.is_connection_lost());
         assert_eq!(lost.disposition(), Disposition::Retry);
         let foreign = TransportError::KeyMismatch { addr: addr() };
-        assert!(!foreign.is_loss());
+        assert!(!foreign.is_connection_lost());
         assert_eq!(foreign.disposition(), Disposition::Replace);
         assert!(foreign.fault().to_string().contains("key does not match"));
     }

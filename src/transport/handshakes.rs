@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_takes_few_places_and_none_of_the_members() {
+    fn flood_cannot_starve_members() {
         let handshakes = Handshakes::default();
         let Admission::Begin(first) = handshakes.admit(addr(9000), false) else {
             panic!("a calm peer takes everybody");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn one_machine_leaves_places_for_others_and_a_peer_that_was_called_is_a_member() {
+    fn limits_each_host_and_remembers_members() {
         let handshakes = Handshakes::default();
         let unproven = begin(&handshakes, 2000, false);
         let flood = |port| handshakes.admit(SocketAddr::from(([10, 9, 9, 9], port)), true);

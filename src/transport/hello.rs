@@ -18,7 +18,7 @@ use crate::wire::message::{Hello, HelloAnswer, StreamKind};
 
 /// This peer's identity and settings for the hello exchange.
 #[derive(Clone, Debug)]
-pub struct Local {
+pub struct LocalIdentity {
     pub node_id: NodeId,
     pub cluster_name: String,
     pub wire_version: u32,
@@ -41,26 +41,31 @@ pub struct HelloRefusal {
 ///
 /// # Errors
 /// The other side's refusal, or a lost connection; nothing is left open.
-pub async fn greet(connection: &Connection, local: &Local, kind: StreamKind) -> Result<Stream, TransportError> {
+pub async fn greet(connection: &Connection, local: &LocalIdentity, kind: StreamKind) -> Result<Stream, TransportError> {
     let addr = connection.remote_address();
     let opened = greet_on(connection, local, kind, addr).await;
-    local.revocations.note_end(connection);
+    local.revocations.on_close(connection);
     // In TLS 1.3, the server rejects our certificate only after our side of the handshake has finished. The rejection then looks
     // like a lost connection, and only the close reason shows the real cause.
     match (opened, connection.close_reason()) {
-        (Err(error), Some(reason)) if error.is_loss() => Err(TransportError::from_connection(addr, &reason)),
+        (Err(error), Some(reason)) if error.is_connection_lost() => Err(TransportError::from_connection(addr, &reason)),
         (opened, _) => opened,
     }
 }
 
-async fn greet_on(connection: &Connection, local: &Local, kind: StreamKind, addr: SocketAddr) -> Result<Stream, TransportError> {
+async fn greet_on(
+    connection: &Connection,
+    local: &LocalIdentity,
+    kind: StreamKind,
+    addr: SocketAddr,
+) -> Result<Stream, TransportError> {
     let peer = peer_of(connection)?;
     let connection = local.revocations.admit(connection.clone())?;
     let opened = connection.open_bi().await;
     let halves = opened.map_err(|error| TransportError::from_connection(addr, &error))?;
     let mut stream = Stream::new(halves, connection, local.send_window_max, peer);
     stream.set_priority(priority(kind));
-    let Local {
+    let LocalIdentity {
         node_id,
         cluster_name,
         wire_version,
@@ -97,7 +102,7 @@ pub(super) fn priority(kind: StreamKind) -> i32 {
 ///
 /// # Errors
 /// The reason for the refusal.
-pub fn judge(local: &Local, hello: &Hello, certified: &NodeId) -> Result<(), HelloRefusal> {
+pub fn validate(local: &LocalIdentity, hello: &Hello, certified: &NodeId) -> Result<(), HelloRefusal> {
     let (theirs, ours) = (hello.wire_version, local.wire_version);
     if theirs != ours {
         let text = format!(
@@ -134,8 +139,8 @@ pub fn judge(local: &Local, hello: &Hello, certified: &NodeId) -> Result<(), Hel
 mod tests {
     use super::*;
 
-    fn local() -> Local {
-        Local {
+    fn local() -> LocalIdentity {
+        LocalIdentity {
             node_id: NodeId("here".into()),
             cluster_name: "prod".into(),
             wire_version: 1,
@@ -154,16 +159,16 @@ mod tests {
     }
 
     fn refused(hello: &Hello) -> HelloRefusal {
-        judge(&local(), hello, &NodeId("there".into())).expect_err("refused")
+        validate(&local(), hello, &NodeId("there".into())).expect_err("refused")
     }
 
     #[test]
-    fn a_peer_of_this_cluster_is_welcome() {
-        assert_eq!(judge(&local(), &hello(), &NodeId("there".into())), Ok(()));
+    fn accepts_peer_of_same_cluster() {
+        assert_eq!(validate(&local(), &hello(), &NodeId("there".into())), Ok(()));
     }
 
     #[test]
-    fn another_cluster_version_or_identity_is_refused_with_both_values() {
+    fn mismatch_error_shows_both_values() {
         let name = refused(&Hello {
             cluster_name: "test".into(),
             ..hello()
@@ -191,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_checked_first() {
+    fn version_is_checked_first() {
         let all_wrong = Hello {
             wire_version: 2,
             cluster_name: "test".into(),

@@ -41,7 +41,7 @@ impl HttpsCertificate {
     ///
     /// # Errors
     /// [`KeyError::Make`] if a name is not valid in a certificate.
-    pub fn of_cluster(key: &ClusterKey, names: Vec<String>) -> Result<Arc<Self>, KeyError> {
+    pub fn from_cluster(key: &ClusterKey, names: Vec<String>) -> Result<Arc<Self>, KeyError> {
         let shown = RwLock::new(signed(key, &names)?);
         let issuer = Issuer::Cluster(names);
         Ok(Arc::new(Self { issuer, shown }))
@@ -51,7 +51,7 @@ impl HttpsCertificate {
     ///
     /// # Errors
     /// [`KeyError`] names the file and what is wrong with it.
-    pub fn of_files(certificate: &Path, private_key: &Path) -> Result<Arc<Self>, KeyError> {
+    pub fn from_files(certificate: &Path, private_key: &Path) -> Result<Arc<Self>, KeyError> {
         let shown = RwLock::new(read(certificate, private_key)?);
         let issuer = Issuer::Files(certificate.to_owned(), private_key.to_owned());
         Ok(Arc::new(Self { issuer, shown }))
@@ -60,10 +60,10 @@ impl HttpsCertificate {
     /// Switches to a certificate issued with a rotated key.
     ///
     /// # Errors
-    /// As [`HttpsCertificate::of_cluster`]. The old certificate stays in use.
-    pub fn take_up(&self, key: &ClusterKey) -> Result<(), KeyError> {
+    /// As [`HttpsCertificate::from_cluster`]. The old certificate stays in use.
+    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), KeyError> {
         if let Issuer::Cluster(names) = &self.issuer {
-            self.show(signed(key, names)?);
+            self.set_current(signed(key, names)?);
         }
         Ok(())
     }
@@ -71,22 +71,22 @@ impl HttpsCertificate {
     /// Reloads the files, since certificates are renewed while a peer runs. Returns whether the certificate changed.
     ///
     /// # Errors
-    /// As [`HttpsCertificate::of_files`]. The old certificate stays in use.
-    pub fn read_again(&self) -> Result<bool, KeyError> {
+    /// As [`HttpsCertificate::from_files`]. The old certificate stays in use.
+    pub fn reload(&self) -> Result<bool, KeyError> {
         let Issuer::Files(certificate, private_key) = &self.issuer else {
             return Ok(false);
         };
         let next = read(certificate, private_key)?;
-        let is_new = next.cert != self.shown().cert;
+        let is_new = next.cert != self.current().cert;
         if is_new {
-            self.show(next);
+            self.set_current(next);
         }
         Ok(is_new)
     }
 
     /// Returns the certificate's expiry time in milliseconds since 1970; `None` if it cannot be parsed.
     pub fn end_ms(&self) -> Option<u64> {
-        let shown = self.shown();
+        let shown = self.current();
         let (_, parsed) = x509_parser::parse_x509_certificate(shown.cert.first()?).ok()?;
         u64::try_from(parsed.validity().not_after.timestamp() * 1000).ok()
     }
@@ -98,7 +98,7 @@ impl HttpsCertificate {
     pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, KeyError> {
         let config =
             ServerConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
-        let config = config.map_err(|error| unmade(&error))?;
+        let config = config.map_err(|error| issue_error(&error))?;
         let mut config = config
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
@@ -106,22 +106,22 @@ impl HttpsCertificate {
         Ok(Arc::new(config))
     }
 
-    fn shown(&self) -> Arc<CertifiedKey> {
+    fn current(&self) -> Arc<CertifiedKey> {
         self.shown.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn show(&self, next: Arc<CertifiedKey>) {
+    fn set_current(&self, next: Arc<CertifiedKey>) {
         *self.shown.write().unwrap_or_else(PoisonError::into_inner) = next;
     }
 }
 
 impl ResolvesServerCert for HttpsCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.shown())
+        Some(self.current())
     }
 }
 
-fn unmade(error: &dyn std::fmt::Display) -> KeyError {
+fn issue_error(error: &dyn std::fmt::Display) -> KeyError {
     KeyError::Make {
         what: "HTTPS certificate",
         reason: error.to_string(),
@@ -135,7 +135,7 @@ fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyEr
     // Include the CA in the chain, so that a client can pin the CA.
     let chain = [leaf.chain, vec![leaf.authority]].concat();
     let certified = CertifiedKey::from_der(chain, leaf.private_key, &ring::default_provider());
-    certified.map(Arc::new).map_err(|error| unmade(&error))
+    certified.map(Arc::new).map_err(|error| issue_error(&error))
 }
 
 fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, KeyError> {
@@ -190,7 +190,7 @@ pub enum Proof {
 pub fn client_config(proof: &Proof) -> Result<Arc<ClientConfig>, KeyError> {
     let provider = Arc::new(ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.map_err(|error| unmade(&error))?;
+    let config = config.map_err(|error| issue_error(&error))?;
     let mut config = config
         .dangerous()
         .with_custom_certificate_verifier(verifier(proof))
@@ -228,10 +228,10 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_believed_by_its_clusters_ca_or_by_a_pinned_certificate() {
+    fn trusts_cluster_ca_or_pinned_certificate() {
         let (key, other) = (ClusterKey::generate().expect("a key"), ClusterKey::generate().expect("a key"));
-        let certificate = HttpsCertificate::of_cluster(&key, vec!["db7".into(), "10.0.0.7".into()]).expect("a certificate");
-        let shown = certificate.shown();
+        let certificate = HttpsCertificate::from_cluster(&key, vec!["db7".into(), "10.0.0.7".into()]).expect("a certificate");
+        let shown = certificate.current();
         let of = |key: &ClusterKey| Proof::Authorities(key.authorities().to_vec());
         for name in ["db7", "10.0.0.7", "a-name-in-front-of-it.example"] {
             verify(&shown, name, &of(&key)).expect(name);
@@ -243,18 +243,18 @@ mod tests {
         }
         // After a rotation, clients can verify the certificate with either the old or the new copy of the CA.
         let rotated = key.rotated().expect("a key");
-        certificate.take_up(&rotated).expect("is taken up");
-        verify(&certificate.shown(), "db7", &of(&key)).expect("an old copy");
-        verify(&certificate.shown(), "db7", &of(&rotated)).expect("a new copy");
+        certificate.reload_key(&rotated).expect("is taken up");
+        verify(&certificate.current(), "db7", &of(&key)).expect("an old copy");
+        verify(&certificate.current(), "db7", &of(&rotated)).expect("a new copy");
         assert!(!rotated.certificates().contains("PRIVATE"));
         assert_eq!(rotated.certificates().matches("BEGIN CERTIFICATE").count(), 2);
-        certificate.take_up(&other).expect("is taken up");
-        assert!(verify(&certificate.shown(), "db7", &of(&key)).is_err());
+        certificate.reload_key(&other).expect("is taken up");
+        assert!(verify(&certificate.current(), "db7", &of(&key)).is_err());
         certificate.server_config().expect("a configuration");
     }
 
     #[test]
-    fn a_certificate_from_files_is_read_again_when_it_was_renewed() {
+    fn renewed_certificate_is_reloaded() {
         let folder = tempfile::tempdir().expect("a folder");
         let [certificate, private_key] = ["c.pem", "k.pem"].map(|name| folder.path().join(name));
         let renew = || {
@@ -263,11 +263,11 @@ mod tests {
             std::fs::write(&private_key, made.signing_key.serialize_pem()).expect("is written");
         };
         renew();
-        let shown = HttpsCertificate::of_files(&certificate, &private_key).expect("is read");
-        assert!(!shown.read_again().expect("is read"));
+        let shown = HttpsCertificate::from_files(&certificate, &private_key).expect("is read");
+        assert!(!shown.reload().expect("is read"));
         renew();
-        assert!(shown.read_again().expect("is read"));
+        assert!(shown.reload().expect("is read"));
         std::fs::write(&certificate, "nothing").expect("is written");
-        assert!(shown.read_again().is_err());
+        assert!(shown.reload().is_err());
     }
 }

@@ -25,7 +25,6 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 use tracing::warn;
 
-use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, NodeId};
@@ -96,11 +95,6 @@ pub enum KeyError {
 }
 
 impl KeyError {
-    /// Returns `Fatal`, because a peer cannot work without a key.
-    pub fn disposition(&self) -> Disposition {
-        Disposition::Fatal
-    }
-
     pub fn fault(&self) -> Fault {
         let object = |path: &Path| format!("key_file {}", path.display());
         let copy = "copy cluster.key from a cluster member, or create a key with `peer keygen`";
@@ -649,7 +643,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_key_is_the_same_key_and_its_owners_alone() {
+    fn saved_key_round_trips_with_private_mode() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("cluster.key");
         let key = ClusterKey::generate().expect("random");
@@ -663,7 +657,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_of_a_key_file_has_its_code() {
+    fn key_file_errors_have_distinct_codes() {
         let dir = tempfile::tempdir().expect("temp dir");
         let key = ClusterKey::generate().expect("random");
         let certificate = pem_of(&key).split("-----BEGIN PRIVATE").next().expect("first part");
@@ -692,7 +686,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_key_holds_no_private_key_of_the_cluster_and_makes_no_other_key() {
+    fn peer_key_lacks_ca_key_and_cannot_issue_keys() {
         let cluster = ClusterKey::generate().expect("random").rotated().expect("random");
         let own = cluster.for_peer("bj-1").expect("random");
         for signer in &cluster.inner.signers {
@@ -708,14 +702,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_is_no_authority() {
+    fn leaf_certificate_is_not_ca() {
         let key = ClusterKey::generate().expect("random");
         let leaves = key.leaves(&NodeId("n1".into())).expect("valid id");
         assert!(authority_public_key(&leaves[0].chain[0]).is_err());
     }
 
     #[test]
-    fn every_rotation_keeps_the_cluster_id_and_the_key_before_it() {
+    fn rotation_keeps_cluster_id_and_previous_key() {
         let first = ClusterKey::generate().expect("random");
         let mut known = vec![first.clone()];
         for _ in 0..3 {
@@ -732,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_cluster_id_is_refused_with_what_stands_there() {
+    fn malformed_cluster_id_is_quoted_in_error() {
         let key = ClusterKey::generate().expect("random").rotated().expect("random");
         let damaged = pem_of(&key).replace(&key.cluster_id().0, "12ab");
         let fault = parse(&damaged).expect_err("refused").fault();
@@ -743,7 +737,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_is_the_new_key_and_its_owners_alone() {
+    fn replace_writes_new_key_with_private_mode() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("cluster.key");
         let key = ClusterKey::generate().expect("random");
@@ -756,7 +750,7 @@ mod tests {
     }
 
     #[test]
-    fn with_two_authorities_both_are_trusted_and_the_first_signs() {
+    fn both_cas_are_trusted_and_first_signs() {
         let (old, new) = (
             ClusterKey::generate().expect("random"),
             ClusterKey::generate().expect("random"),
@@ -768,7 +762,7 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_names_the_peer() {
+    fn certificate_names_the_peer() {
         let key = ClusterKey::generate().expect("random");
         let id = NodeId("0a1b-2c".into());
         assert_eq!(node_id_in(&key.leaves(&id).expect("valid id")[0].chain[0]), Some(id));
@@ -776,7 +770,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_is_no_label_gets_no_certificate() {
+    fn invalid_node_id_gets_no_certificate() {
         let key = ClusterKey::generate().expect("random");
         for id in ["", "a.b", "A", "-a", "a b", &"x".repeat(64)] {
             assert!(key.leaves(&NodeId(id.into())).is_err(), "`{id}`");
@@ -784,7 +778,7 @@ mod tests {
     }
 
     #[test]
-    fn the_private_key_is_not_printed() {
+    fn private_key_is_not_printed() {
         let key = ClusterKey::generate().expect("random");
         assert!(format!("{key:?}").contains("***"));
     }

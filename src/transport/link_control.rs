@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_live_connection_is_switched_through_what_quinn_hands_out() {
+    fn algorithm_changes_on_live_connection() {
         let mut control = begins_with(Congestion::Cubic);
         let cubic = control.window();
         lose(&mut *control);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_switched_one_by_one() {
+    fn algorithm_is_per_connection() {
         let (one, other) = (begins_with(Congestion::Cubic), begins_with(Congestion::Cubic));
         let before = other.window();
         handed_out(&*one).choose(Congestion::Capped(10_000_000));

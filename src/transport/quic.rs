@@ -71,7 +71,7 @@ pub struct Windows {
 
 impl Windows {
     /// Returns the maximum windows for a memory limit.
-    pub fn of(memory_bytes: u64) -> Self {
+    pub fn new(memory_bytes: u64) -> Self {
         let (min, max) = STREAM_WINDOW_BYTES;
         let stream_bytes = (memory_bytes / STREAM_SHARE).clamp(min, max - 1);
         Self {
@@ -250,21 +250,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_are_parts_of_the_memory_limit() {
-        let default = Windows::of(64 << 20);
+    fn windows_scale_with_memory_limit() {
+        let default = Windows::new(64 << 20);
         assert_eq!((default.stream_bytes, default.receive_bytes), (16 << 20, 64 << 20));
-        assert_eq!(Windows::of(16 << 20).stream_bytes, 4 << 20);
-        assert!(Windows::of(u64::MAX).receive_bytes <= u64::from(u32::MAX));
+        assert_eq!(Windows::new(16 << 20).stream_bytes, 4 << 20);
+        assert!(Windows::new(u64::MAX).receive_bytes <= u64::from(u32::MAX));
     }
 
     #[test]
-    fn a_socket_holds_what_arrives_while_the_process_does_not_run() {
+    fn socket_buffer_covers_process_stall() {
         let of = |mbit: u64| socket_buffer_bytes(mbit * 125_000) >> 20;
         assert_eq!([0, 100, 1_000, 2_500, 100_000].map(of), [8, 8, 11, 29, 64]);
     }
 
     #[test]
-    fn the_code_is_hmac_sha_256() {
+    fn reset_key_uses_hmac_sha256() {
         // RFC 4231, test case 2, with the key padded by zeros, which HMAC does anyway.
         let mut key = [0; 32];
         key[..4].copy_from_slice(b"Jefe");

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn single_losses_change_nothing_and_many_cut_the_window_for_a_while() {
+    fn only_heavy_loss_shrinks_window() {
         let now = Instant::now();
         let mut link = capped(now);
         assert_eq!(link.window(RATE), 750_000);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_link_still_has_room_for_packets() {
+    fn low_latency_link_keeps_minimum_window() {
         let mut link = capped(Instant::now());
         link.round_trip = Some(Duration::from_micros(50));
         assert_eq!(link.window(RATE), WINDOW_MIN);

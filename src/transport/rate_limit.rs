@@ -33,7 +33,7 @@ impl RateLimit {
     /// A limit of `rate` bytes per second; 0: unlimited.
     pub fn new(rate: u64) -> Self {
         Self {
-            bucket: Arc::new(Mutex::new(TokenBucket::of_rate(rate))),
+            bucket: Arc::new(Mutex::new(TokenBucket::from_rate(rate))),
             rate: Arc::new(watch::Sender::new(rate)),
             line: Arc::default(),
             started_at: Instant::now(),
@@ -53,7 +53,7 @@ impl RateLimit {
     }
 
     /// Waits until all earlier charges are paid off. Cancel-safe, but the caller loses its place in the queue.
-    pub async fn turn(&self) -> SendPermit {
+    pub async fn acquire(&self) -> SendPermit {
         if self.rate() == 0 {
             return SendPermit { _first_in_line: None };
         }
@@ -95,7 +95,7 @@ mod tests {
 
     async fn send(limit: &RateLimit, frames: u64, bytes: u64) {
         for _ in 0..frames {
-            let turn = limit.turn().await;
+            let turn = limit.acquire().await;
             limit.charge(bytes);
             drop(turn);
         }
@@ -106,18 +106,18 @@ mod tests {
         let limit = RateLimit::new(10_000);
         let started = Instant::now();
         tokio::join!(send(&limit, 10, 1000), send(&limit, 10, 1000));
-        limit.turn().await;
+        limit.acquire().await;
         let took = started.elapsed().as_millis();
         assert!((1900..=2100).contains(&took), "20 kB at 10 kB/s took {took} ms");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_waiting_sender_notices_a_new_rate() {
+    async fn waiting_sender_notices_a_new_rate() {
         let limit = RateLimit::new(1000);
         let started = Instant::now();
         limit.charge(100_000);
         let other = limit.clone();
-        let waiting = tokio::spawn(async move { drop(other.turn().await) });
+        let waiting = tokio::spawn(async move { drop(other.acquire().await) });
         tokio::time::sleep(Duration::from_secs(1)).await;
         limit.set_rate(1_000_000);
         waiting.await.expect("joined");
@@ -129,7 +129,7 @@ mod tests {
         let limit = RateLimit::new(0);
         let started = Instant::now();
         limit.charge(u64::MAX);
-        limit.turn().await;
+        limit.acquire().await;
         assert_eq!(started.elapsed(), Duration::ZERO);
     }
 }

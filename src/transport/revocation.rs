@@ -26,7 +26,7 @@ struct FilterState {
     /// its last handle is dropped.
     admitted: Vec<Weak<Connection>>,
     /// Cancelled when another member refuses this peer because it is revoked.
-    shut_out: CancellationToken,
+    revoked: CancellationToken,
 }
 
 impl RevocationFilter {
@@ -58,18 +58,18 @@ impl RevocationFilter {
     }
 
     /// Waits until this peer learns that it has been revoked.
-    pub async fn shut_out(&self) {
-        let shut_out = self.state().shut_out.clone();
-        shut_out.cancelled().await;
+    pub async fn revoked(&self) {
+        let revoked = self.state().revoked.clone();
+        revoked.cancelled().await;
     }
 
-    /// Signals `shut_out` if the other end closed the connection because this peer is revoked. This is ignored if the other end
+    /// Signals `revoked` if the other end closed the connection because this peer is revoked. This is ignored if the other end
     /// is itself revoked, because a revoked peer could otherwise shut down cluster members.
-    pub(super) fn note_end(&self, connection: &Connection) {
+    pub(super) fn on_close(&self, connection: &Connection) {
         let state = self.state();
         let is_refusal = matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(close)) if close.error_code == CLOSED_AS_REVOKED);
         if is_refusal && !close_if_revoked(connection, &state.list) {
-            state.shut_out.cancel();
+            state.revoked.cancel();
         }
     }
 

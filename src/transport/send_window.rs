@@ -41,11 +41,11 @@ impl SendWindow {
 
     pub(crate) fn set_congestion(&mut self, congestion: Congestion) {
         self.congestion = Some(congestion);
-        self.follow();
+        self.adjust();
     }
 
     /// Adjusts the send window to the current congestion window.
-    pub(crate) fn follow(&mut self) {
+    pub(crate) fn adjust(&mut self) {
         let control = LinkControl::of(&self.connection);
         // Set every time, because quinn creates a new controller when the other side's address changes.
         if let Some(congestion) = self.congestion {

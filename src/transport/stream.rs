@@ -21,7 +21,7 @@ use crate::wire::frame::{Frame, HEADER_BYTES, Header};
 use crate::wire::message::Message;
 
 /// How long `finish` waits for the other side to receive everything. It equals the timeout for opening a stream.
-const FINISH_WITHIN: Duration = Duration::from_secs(5);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Stream {
@@ -191,15 +191,15 @@ impl FrameSender {
         };
         let late = TransportError::TimedOut {
             addr,
-            after: FINISH_WITHIN,
+            after: FINISH_TIMEOUT,
         };
-        timeout(FINISH_WITHIN, finished).await.unwrap_or(Err(late))
+        timeout(FINISH_TIMEOUT, finished).await.unwrap_or(Err(late))
     }
 
     async fn flush(&mut self) -> Result<(), TransportError> {
         let addr = self.addr;
         while let Some(at) = self.pending.iter().position(|bytes| !bytes.is_empty()) {
-            self.window.follow();
+            self.window.adjust();
             // `write_chunks` removes the written bytes from the front of the slices, even after a partial write.
             self.stream
                 .write_chunks(&mut self.pending[at..])
@@ -233,7 +233,7 @@ impl FrameReceiver {
         let addr = self.addr;
         loop {
             match self.step().await? {
-                Step::Goes => {}
+                Step::Continue => {}
                 Step::Frame(frame) => return Ok(Some(frame)),
                 Step::End => return Ok(None),
                 Step::Broken(error) => {
@@ -258,7 +258,7 @@ impl FrameReceiver {
                         bytes,
                         filled: 0,
                     };
-                    Step::Goes
+                    Step::Continue
                 }
                 Err(error) => Step::Broken(error),
             },
@@ -274,30 +274,30 @@ impl FrameReceiver {
             Reading::Header { bytes, filled } => match self.stream.read(&mut bytes[*filled..]).await.map_err(lost)? {
                 Some(read) => {
                     *filled += read;
-                    Step::Goes
+                    Step::Continue
                 }
                 None if *filled == 0 => Step::End,
-                None => cut("a frame header", *filled, HEADER_BYTES),
+                None => truncated("a frame header", *filled, HEADER_BYTES),
             },
             Reading::Body { bytes, filled, .. } => match self.stream.read(&mut bytes[*filled..]).await.map_err(lost)? {
                 Some(read) => {
                     *filled += read;
-                    Step::Goes
+                    Step::Continue
                 }
-                None => cut("a frame body", *filled, bytes.len()),
+                None => truncated("a frame body", *filled, bytes.len()),
             },
         })
     }
 }
 
 enum Step {
-    Goes,
+    Continue,
     Frame(Frame),
     End,
     Broken(WireError),
 }
 
-fn cut(what: &'static str, found: usize, expected: usize) -> Step {
+fn truncated(what: &'static str, found: usize, expected: usize) -> Step {
     Step::Broken(WireError::Truncated { what, found, expected })
 }
 

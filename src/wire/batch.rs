@@ -13,7 +13,7 @@ use crate::core::job::spec::Compression;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::{GtidError, GtidSet};
+use crate::core::stream::gtid_set::{PositionError, TransactionSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::Ddl;
@@ -216,10 +216,10 @@ fn head_of(item: &Item) -> Head {
             json: serde_json::to_string(table).expect("a definition has only text and number keys"),
         },
         Item::Txn(part) => {
-            let head = TxnHead::of(part, part.changes.iter().map(change_head_of).collect());
-            let prepared = part.prepared.as_ref().map(GtidHead::of);
+            let head = TxnHead::new(part, part.changes.iter().map(change_head_of).collect());
+            let prepared = part.prepared.as_ref().map(GtidHead::new);
             if let Some(details) = &part.details {
-                return Head::Detailed(head, prepared, DetailsHead::of(details));
+                return Head::Detailed(head, prepared, DetailsHead::new(details));
             }
             match (prepared, &part.acknowledged) {
                 (prepared, Some(acknowledged)) => Head::Paired(head, prepared, part.origin.to_string(), acknowledged.to_string()),
@@ -337,9 +337,9 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
         } => Item::Start {
             fingerprint: fingerprint
                 .parse()
-                .map_err(|error: GtidError| malformed("a fingerprint", &error))?,
+                .map_err(|error: PositionError| malformed("a fingerprint", &error))?,
             catalog: serde_json::from_str(&catalog).map_err(|error| malformed("a catalog", &error))?,
-            executed: GtidSet::parse(&executed)
+            executed: TransactionSet::parse(&executed)
                 .map_err(|error| malformed("a GTID set", &error))?
                 .into(),
             source_uuid,
@@ -358,7 +358,7 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
         Head::Paired(head, prepared, origin, acknowledged) => Item::Txn(TxnPart {
             origin: origin_of(&origin)?,
             acknowledged: Some(
-                GtidSet::parse(&acknowledged)
+                TransactionSet::parse(&acknowledged)
                     .map_err(|error| malformed("the acknowledged transactions", &error))?
                     .into(),
             ),
@@ -466,8 +466,8 @@ mod tests {
     use super::*;
     use crate::core::scope::job_scope::JobScope;
     use crate::core::scope::selection::Selection;
-    use crate::core::stream::gtid_set::{Gtid, SourceId};
-    use crate::core::stream::log_details::{LogDetails, RowPlace};
+    use crate::core::stream::gtid_set::{SourceId, TransactionId};
+    use crate::core::stream::log_details::{LogDetails, RowLocation};
     use crate::core::stream::position::{BinlogPosition, Position};
     use crate::core::stream::schema_change::{DdlKind, DdlSession, DdlStep, Replacement};
     use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -526,7 +526,7 @@ mod tests {
 
     fn txn() -> impl Strategy<Value = Item> {
         let gtid = || {
-            (any::<[u8; 16]>(), "[a-z]{0,8}", 1..i64::MAX as u64).prop_map(|(uuid, tag, number)| Gtid {
+            (any::<[u8; 16]>(), "[a-z]{0,8}", 1..i64::MAX as u64).prop_map(|(uuid, tag, number)| TransactionId {
                 source: SourceId::Server { uuid, tag },
                 number,
                 padding: (0, 0),
@@ -549,7 +549,7 @@ mod tests {
             .prop_map(
                 |((gtid, prepared), is_first, is_last, commit_us, position, changes, origin)| {
                     let query: std::sync::Arc<str> = position.file.as_str().into();
-                    let place = |row| RowPlace {
+                    let place = |row| RowLocation {
                         offset: commit_us,
                         row,
                         query: (row > 1).then(|| query.clone()),
@@ -570,7 +570,7 @@ mod tests {
                         acknowledged: prepared
                             .as_ref()
                             .filter(|_| is_first)
-                            .and_then(|gtid| GtidSet::parse(&gtid.to_string()).ok())
+                            .and_then(|gtid| TransactionSet::parse(&gtid.to_string()).ok())
                             .map(Into::into),
                         prepared,
                         origin,
@@ -664,8 +664,8 @@ mod tests {
         ]
     }
 
-    fn set(text: &str) -> GtidSet {
-        GtidSet::parse(text).expect("a valid set")
+    fn set(text: &str) -> TransactionSet {
+        TransactionSet::parse(text).expect("a valid set")
     }
 
     fn encoded(items: &[Item], compression: Compression) -> Bytes {
@@ -689,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_these_bytes() {
+    fn batch_matches_golden_bytes() {
         let mut expected = vec![0, 1, 1, 1, 2, 0];
         expected.extend([7; 16]);
         expected.extend([0, 9, 0, 0, 1, 1, 5, 3, b'b', b'.', b'1', 4, 1, 0, 3, 3]);
@@ -698,7 +698,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_these_bytes() {
+    fn start_matches_golden_bytes() {
         let plan = |table, rows_estimate| CopyPlan {
             table: SchemaId(table),
             rows_estimate,
@@ -742,7 +742,7 @@ mod tests {
     /// One item for each variant of `Head`, except `Start`.
     fn every_item() -> Vec<Item> {
         let (id, uuid) = (SchemaId(3), "3e11fa47-71ca-11e1-9e33-c80aa9429562");
-        let gtid = |text: &str| text.parse::<Gtid>().expect(text);
+        let gtid = |text: &str| text.parse::<TransactionId>().expect(text);
         let txn = || TxnPart::whole(gtid(&format!("{uuid}:tag:9")), every_change());
         let of_mariadb = TxnPart::whole(gtid("0-1-9"), every_change().split_off(6));
         let mut parts = [txn(), txn(), txn(), txn(), of_mariadb];
@@ -751,7 +751,7 @@ mod tests {
         parts[3].acknowledged = Some(set(&format!("{uuid}:1-7")).into());
         parts[4].details = Some(Box::new(LogDetails {
             xid: Some(7),
-            places: vec![RowPlace::default()],
+            places: vec![RowLocation::default()],
             ..LogDetails::default()
         }));
         let chunk = Chunk {
@@ -795,19 +795,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_item_comes_back(items in vec(item(), 0..12), lz4: bool) {
+        fn every_item_round_trips(items in vec(item(), 0..12), lz4: bool) {
             let packed = encoded(&items, if lz4 { Compression::Lz4 } else { Compression::None });
             prop_assert_eq!(decode_batch(packed), Ok(items));
         }
 
         #[test]
-        fn an_item_is_never_longer_than_its_weight(item in item()) {
+        fn weight_bounds_encoded_size(item in item()) {
             let bytes = encoded(std::slice::from_ref(&item), Compression::None).len();
             prop_assert!(bytes <= item_bytes(&item) + 8, "{} over {}", bytes, item_bytes(&item));
         }
 
         #[test]
-        fn a_damaged_batch_never_panics(items in vec(item(), 0..4), at: prop::sample::Index, bit in 0..8_u8, lz4: bool) {
+        fn corrupt_batch_never_panics(items in vec(item(), 0..4), at: prop::sample::Index, bit in 0..8_u8, lz4: bool) {
             let packed = encoded(&items, if lz4 { Compression::Lz4 } else { Compression::None });
             let mut damaged = packed.to_vec();
             let at = at.index(damaged.len());

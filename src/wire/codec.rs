@@ -132,14 +132,14 @@ mod tests {
     const LIMIT: usize = 1024;
 
     #[test]
-    fn the_prefix_and_the_value_are_these_bytes() {
+    fn encoding_matches_golden_bytes() {
         assert_eq!(encode(&(7_u64, "ab".to_owned())), [1, 1, 7, 2, b'a', b'b']);
         assert_eq!(encode(&JobName("j".to_owned())), [1, 1, 1, b'j']);
         assert_eq!(encode(&Disposition::Superseded), [1, 1, 3]);
     }
 
     #[test]
-    fn bytes_left_over_are_refused() {
+    fn trailing_bytes_are_rejected() {
         let mut bytes = encode(&5_u32);
         bytes.push(0);
         assert_eq!(
@@ -154,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_would_take_all_memory_is_refused() {
+    fn huge_length_is_rejected() {
         let mut bytes = vec![CODEC_ID, SCHEMA_VERSION, 253];
         bytes.extend_from_slice(&u64::MAX.to_le_bytes());
         assert!(matches!(decode::<Vec<u64>>(&bytes, LIMIT), Err(WireError::Malformed { .. })));
     }
 
     #[test]
-    fn more_bytes_than_the_limit_are_refused_before_decoding() {
+    fn oversized_input_is_rejected_before_decoding() {
         let bytes = encode(&vec![0_u8; 100]);
         assert!(matches!(
             decode::<Vec<u8>>(&bytes, 50),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn another_codec_or_schema_is_named() {
+    fn reports_codec_or_schema_mismatch() {
         assert!(matches!(
             decode::<u8>(&[2, 1, 0], LIMIT),
             Err(WireError::Version {
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(value: (u64, String, Vec<Option<i32>>, bool)) {
+        fn encoding_round_trips(value: (u64, String, Vec<Option<i32>>, bool)) {
             prop_assert_eq!(decode::<(u64, String, Vec<Option<i32>>, bool)>(&encode(&value), usize::MAX), Ok(value));
         }
 

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_rows_get_small_and_come_back() {
+    fn repetitive_rows_compress_and_round_trip() {
         let body = b"a row of some table,".repeat(1000);
         let packed = lz4_of(&body);
         assert!(packed[0] == LZ4 && packed.len() < body.len() / 10, "{} bytes", packed.len());
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn zstd_shrinks_random_digits_that_lz4_cannot_and_yields_no_more_than_it_claims() {
+    fn zstd_beats_lz4_on_digits_and_bounds_output() {
         let digits = (0..5000_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string());
         let body = digits.collect::<String>().into_bytes();
         let packed = Compressor::default().pack(&body, Compression::Zstd);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn one_compressor_serves_bodies_of_all_sizes() {
+    fn compressor_is_reusable_across_sizes() {
         let mut compressor = Compressor::default();
         for rows in [1, 100_000, 100, 10_000, 0] {
             let body = b"0123456789abcdef-".repeat(rows);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_pay_stays_as_it_is_and_is_not_copied_back() {
+    fn incompressible_body_is_stored_without_copy() {
         let short = lz4_of(b"short");
         assert_eq!(short[0], NONE);
         assert_eq!(unpack(short.clone()).expect("whole").as_ptr(), short[1..].as_ptr());
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_size_over_the_limit_or_the_ratio_is_refused_before_allocation() {
+    fn excessive_declared_size_is_rejected_before_allocation() {
         let mut claim = vec![LZ4];
         claim.extend_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(unpack(claim.into()), Err(WireError::TooLong { .. })));
@@ -215,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_ratio_of_lz4_is_accepted() {
+    fn largest_ratio_of_lz4_is_accepted() {
         let body = vec![7; DATA_BYTES_MAX];
         assert_eq!(unpack(lz4_of(&body)), Ok(body.into()));
     }
 
     #[test]
-    fn no_flipped_or_missing_byte_panics() {
+    fn corrupt_input_never_panics() {
         let packed = lz4_of(&b"some bytes that repeat, ".repeat(60));
         for at in 0..packed.len() {
             for bit in 0..8 {
@@ -235,7 +235,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_packed_is_unpacked(body in proptest::collection::vec(0..4_u8, 0..5000)) {
+        fn compression_round_trips(body in proptest::collection::vec(0..4_u8, 0..5000)) {
             prop_assert_eq!(unpack(lz4_of(&body)), Ok(body.into()));
         }
 

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_these_bytes() {
+    fn frame_matches_golden_bytes() {
         let bytes = frame(3, b"abc").to_bytes().expect("small");
         assert_eq!(bytes[..6], [3, 0, 0, 0, 3, 1]);
         assert_eq!(
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_over_the_limit_is_refused_from_the_header_alone() {
+    fn oversized_length_is_rejected_from_header() {
         for (kind, max) in [(1, CONTROL_BYTES_MAX), (DATA, DATA_BYTES_MAX)] {
             let mut header = [0; HEADER_BYTES];
             header[..4].copy_from_slice(&(max as u32 + 1).to_le_bytes());
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_over_the_limit_is_not_sent() {
+    fn body_over_the_limit_is_not_sent() {
         let large = Frame {
             kind: 1,
             body: Bytes::from(vec![0; CONTROL_BYTES_MAX + 1]),
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_body_is_a_slice_of_what_came() {
+    fn body_is_zero_copy() {
         let bytes = Bytes::from(frame(DATA, b"rows").to_bytes().expect("small"));
         let body = Frame::parse(bytes.clone()).expect("whole").body;
         assert_eq!(body.as_ptr(), bytes[HEADER_BYTES..].as_ptr());
@@ -221,13 +221,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_framed_is_found_again(kind: u8, body: Vec<u8>) {
+        fn framing_round_trips(kind: u8, body: Vec<u8>) {
             let sent = frame(kind, &body);
             prop_assert_eq!(Frame::parse(sent.to_bytes().expect("small").into()), Ok(sent));
         }
 
         #[test]
-        fn every_flipped_byte_is_found(kind: u8, body in proptest::collection::vec(any::<u8>(), 0..64), bit in 0..8_u8) {
+        fn detects_every_flipped_byte(kind: u8, body in proptest::collection::vec(any::<u8>(), 0..64), bit in 0..8_u8) {
             let bytes = frame(kind, &body).to_bytes().expect("small");
             for at in 0..bytes.len() {
                 let mut damaged = bytes.clone();
@@ -237,7 +237,7 @@ mod tests {
         }
 
         #[test]
-        fn every_cut_is_found(kind: u8, body in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn detects_every_truncation(kind: u8, body in proptest::collection::vec(any::<u8>(), 0..64)) {
             let bytes = Bytes::from(frame(kind, &body).to_bytes().expect("small"));
             for len in 0..bytes.len() {
                 prop_assert!(Frame::parse(bytes.slice(..len)).is_err());

@@ -65,7 +65,7 @@ mod tests {
     const LIMIT: usize = 1024;
 
     #[test]
-    fn a_value_has_the_bytes_of_its_text() {
+    fn value_is_encoded_as_json_text() {
         let value = vec![Some("é".to_owned()), None];
         let text = serde_json::to_string(&value).expect("writes");
         let bytes = encode(&Json::new(value.clone()));
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_no_such_value_is_malformed() {
+    fn invalid_json_is_malformed() {
         for text in ["", "{", "{}", "[1]"] {
             let read = decode::<Json<Vec<String>>>(&encode(&text.to_owned()), LIMIT);
             assert!(matches!(read, Err(WireError::Malformed { .. })), "{text}: {read:?}");

@@ -13,9 +13,9 @@ use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::alert::health::PeerHealth;
 use crate::core::apply::conflict::TargetInspection;
-use crate::core::check::report::{CheckQuestion, CheckReport};
+use crate::core::check::report::{CheckReport, CheckRequest};
 use crate::core::check::table_plan::TablesPlan;
-use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
+use crate::core::cutover::server_order::{ServerCommand, ServerReply};
 use crate::core::disposition::Disposition;
 use crate::core::election::paxos::{PaxosAcceptor, Proposal};
 use crate::core::fault::Fault;
@@ -28,8 +28,8 @@ use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::TableSchema;
-use crate::core::verify::question::{RowsAnswer, RowsQuestion};
-use crate::core::verify::report::{VerifyOrder, VerifyReport};
+use crate::core::verify::question::{RowsRequest, RowsResponse};
+use crate::core::verify::report::{VerifyReport, VerifyRequest};
 use crate::wire::codec;
 use crate::wire::error::WireError;
 use crate::wire::frame::{DATA, Frame, body_bytes_max};
@@ -240,7 +240,7 @@ pub enum Request {
     /// Runs one part of `peer check` on the receiving peer. Read-only.
     Check {
         /// The part to run, and its inputs.
-        question: Json<CheckQuestion>,
+        question: Json<CheckRequest>,
     },
     /// Reads a job's state from its target, through the receiving peer. Read-only.
     InspectTarget {
@@ -253,13 +253,13 @@ pub enum Request {
         server: (String, u16),
         /// The table's definition, including its mapping to the target.
         table: Json<TableSchema>,
-        rows: Json<RowsQuestion>,
+        rows: Json<RowsRequest>,
     },
     /// Compares both sides of a job whose sink runs on the receiving peer, or returns the result of the last comparison.
     Verify {
         job: JobName,
         /// What to compare; `None` only fetches the last result.
-        order: Json<Option<VerifyOrder>>,
+        order: Json<Option<VerifyRequest>>,
     },
     /// Merges these tokens, and returns the receiving peer's tokens and new audit entries.
     ShareAccess {
@@ -278,7 +278,7 @@ pub enum Request {
         is_source: bool,
         /// The server's host and port; `None` selects the primary of the side given by `is_source`.
         server: Option<(String, u16)>,
-        order: Json<ServerOrder>,
+        order: Json<ServerCommand>,
     },
     Vote {
         election: String,
@@ -336,7 +336,7 @@ pub enum Response {
         inspection: Json<TargetInspection>,
     },
     RowsDigested {
-        answer: Json<RowsAnswer>,
+        answer: Json<RowsResponse>,
     },
     Verified {
         /// The comparison's results so far; `None` if no comparison has ever run.
@@ -354,7 +354,7 @@ pub enum Response {
     },
     ServerOrdered {
         /// The server's state after the command.
-        answer: Json<ServerAnswer>,
+        answer: Json<ServerReply>,
     },
     Voted {
         voter: NodeId,

@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::check::report::Part;
+use crate::core::check::report::CheckPart;
 use crate::core::error_code::ErrorCode;
 
 /// Pairs each message with its encoded bytes, which must never change.
@@ -133,7 +133,7 @@ golden! {
     inspect_target_is_these_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010109016a";
     target_seen_is_these_bytes: Response::TargetSeen { inspection: Json::new(TargetInspection::default()) } => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
     serves_is_these_bytes: Response::Serves { is_able: true } => "01010801";
-    check_is_these_bytes: Request::Check { question: Json::new(CheckQuestion::of(Part::Reach, &spec())) } => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
+    check_is_these_bytes: Request::Check { question: Json::new(CheckRequest::new(CheckPart::Reach, &spec())) } => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
     checked_is_these_bytes: Response::Checked { report: Json::new(CheckReport::default()) } => with_json("010109", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"clock":null}"#, "");
     share_access_is_these_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010c027b7d027b7d";
     access_shared_is_these_bytes: Response::AccessShared { tokens: Json::new(TokenTable::default()), records: Json::new(Vec::new()) } => "01010d027b7d025b5d";
@@ -144,7 +144,7 @@ golden! {
     verified_is_these_bytes: Response::Verified { report: Json::new(None) } => "01010c046e756c6c";
     share_revocations_is_these_bytes: Request::ShareRevocations { list: json("{}") } => "01010d027b7d";
     revocations_shared_is_these_bytes: Response::RevocationsShared { list: json("{}") } => "01010e027b7d";
-    order_server_is_these_bytes: Request::OrderServer { job: JobName("j".into()), is_source: true, server: Some(("h".into(), 1)), order: Json::new(ServerOrder::Inspect) } => with_json("01010e016a0101016801", r#""Inspect""#, "");
+    order_server_is_these_bytes: Request::OrderServer { job: JobName("j".into()), is_source: true, server: Some(("h".into(), 1)), order: Json::new(ServerCommand::Inspect) } => with_json("01010e016a0101016801", r#""Inspect""#, "");
     server_ordered_is_these_bytes: Response::ServerOrdered { answer: json(SERVER_ANSWER) } => with_json("01010f", SERVER_ANSWER, "");
     vote_is_these_bytes: Request::Vote { election: "e".into(), proposal: json(PROPOSAL) } => with_json("01010f0165", PROPOSAL, "");
     voted_is_these_bytes: Response::Voted { voter: NodeId("n".into()), acceptor: json(ACCEPTOR) } => with_json("010110016e", ACCEPTOR, "");
@@ -173,7 +173,7 @@ fn every_stream_kind_keeps_its_number() {
     assert_eq!(kinds.map(|kind| codec::encode(&kind)[codec::PREFIX_BYTES]), [0, 1, 2, 3]);
 }
 
-fn back<T: Message>(message: &T) -> Result<T, WireError> {
+fn round_trip<T: Message>(message: &T) -> Result<T, WireError> {
     T::from_frame(&message.to_frame())
 }
 
@@ -197,49 +197,49 @@ fn read_as_everything(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn opening_messages_come_back(wire_version: u32, a: String, b: String, kind in 0..4_usize) {
+    fn hello_messages_round_trip(wire_version: u32, a: String, b: String, kind in 0..4_usize) {
         let kind = [StreamKind::Gossip, StreamKind::TableSync, StreamKind::Subscribe, StreamKind::Control][kind];
         let hello = Hello { wire_version, cluster_name: a.clone(), node_id: NodeId(b.clone()), kind };
-        prop_assert_eq!(back(&hello), Ok(hello));
+        prop_assert_eq!(round_trip(&hello), Ok(hello));
         let answer = HelloAnswer::Refused { code: a, text: b };
-        prop_assert_eq!(back(&answer), Ok(answer));
+        prop_assert_eq!(round_trip(&answer), Ok(answer));
     }
 
     #[test]
-    fn subscription_messages_come_back(n: [u64; 4], a: String, b: String, uuid: Option<String>) {
+    fn subscription_messages_round_trip(n: [u64; 4], a: String, b: String, uuid: Option<String>) {
         let subscribe = Subscribe {
             job: JobName(a.clone()), incarnation: Incarnation(n[0]), epoch: Epoch(n[1]), src_epoch: SourceEpoch(n[2]),
             sink: NodeId(b.clone()), window_bytes: n[3], ..subscribe()
         };
-        prop_assert_eq!(back(&subscribe), Ok(subscribe));
+        prop_assert_eq!(round_trip(&subscribe), Ok(subscribe));
         for message in [SinkToSource::Credit { bytes: n[0] }, SinkToSource::Durable { executed: a.clone(), seq: n[1] }] {
-            prop_assert_eq!(back(&message), Ok(message));
+            prop_assert_eq!(round_trip(&message), Ok(message));
         }
         for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded] {
             let report = Json::new(ErrorReport { text: a.clone().into(), ..report() });
             let message = SourceToSink::Failed { report, disposition };
-            prop_assert_eq!(back(&message), Ok(message));
+            prop_assert_eq!(round_trip(&message), Ok(message));
         }
         let heartbeat = SourceToSink::Heartbeat { executed: b, source_now_us: n[2], doubt: None };
         for message in [heartbeat, SourceToSink::Accepted { source_uuid: uuid }] {
-            prop_assert_eq!(back(&message), Ok(message));
+            prop_assert_eq!(round_trip(&message), Ok(message));
         }
     }
 
     #[test]
-    fn control_and_gossip_messages_come_back(a: String, bytes: Vec<u8>) {
+    fn control_and_gossip_messages_round_trip(a: String, bytes: Vec<u8>) {
         let request = Request::Status { job: JobName(a.clone()) };
-        prop_assert_eq!(back(&request), Ok(request));
+        prop_assert_eq!(round_trip(&request), Ok(request));
         let refused = Response::Refused { fault: Json::new(Fault { found: a.clone().into(), ..fault() }) };
         for message in [Response::Version { version: a.clone() }, refused] {
-            prop_assert_eq!(back(&message), Ok(message));
+            prop_assert_eq!(round_trip(&message), Ok(message));
         }
         let packet = GossipPacket { bytes, from: a };
-        prop_assert_eq!(back(&packet), Ok(packet));
+        prop_assert_eq!(round_trip(&packet), Ok(packet));
     }
 
     #[test]
-    fn table_sync_messages_come_back(
+    fn table_sync_messages_round_trip(
         hash: String,
         pairs in prop::collection::vec(any::<(String, String)>(), 0..8),
         records in prop::collection::vec(any::<Vec<u8>>(), 0..8),
@@ -248,7 +248,7 @@ proptest! {
         let pairs = pairs.into_iter().map(|(name, hash)| (JobName(name), hash)).collect();
         let steps = [TableSync::Root { hash }, TableSync::Hashes { records: pairs }, TableSync::Want { names }];
         for message in steps.into_iter().chain([TableSync::Records { records }]) {
-            prop_assert_eq!(back(&message), Ok(message));
+            prop_assert_eq!(round_trip(&message), Ok(message));
         }
     }
 

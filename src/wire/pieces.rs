@@ -43,7 +43,7 @@ impl Pieces {
     ///
     /// # Errors
     /// [`WireError::TooLong`] if the pieces exceed the size limit.
-    pub(crate) fn take(&mut self, frame: Frame) -> Result<Option<Bytes>, WireError> {
+    pub(crate) fn push(&mut self, frame: Frame) -> Result<Option<Bytes>, WireError> {
         let is_last = frame.kind == DATA;
         if self.held.is_empty() && is_last {
             return Ok(Some(frame.body));
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_of_any_length_comes_back_in_frames_that_fit() {
+    fn any_body_splits_and_reassembles() {
         for length in [0, 5, DATA_BYTES_MAX, DATA_BYTES_MAX + 1, 2 * DATA_BYTES_MAX + 7] {
             let mut body = (0..251).collect::<Vec<u8>>().repeat(length / 251 + 1);
             body.truncate(length);
@@ -68,20 +68,20 @@ mod tests {
             let mut found = Vec::new();
             for frame in frames(body.clone()) {
                 assert!(frame.header().is_ok(), "{length} bytes: a frame of {}", frame.body.len());
-                found.extend(pieces.take(frame).expect("within the limit"));
+                found.extend(pieces.push(frame).expect("within the limit"));
             }
             assert!(found == [body], "{length} bytes");
         }
     }
 
     #[test]
-    fn more_than_a_batch_may_have_is_refused() {
+    fn oversized_batch_is_rejected() {
         let piece = |kind| Frame {
             kind,
             body: Bytes::from_static(&[1; 60]),
         };
         let mut pieces = Pieces::new(100);
-        assert_eq!(pieces.take(piece(DATA_PIECE)), Ok(None));
-        assert!(matches!(pieces.take(piece(DATA)), Err(WireError::TooLong { found: 120, .. })));
+        assert_eq!(pieces.push(piece(DATA_PIECE)), Ok(None));
+        assert!(matches!(pieces.push(piece(DATA)), Err(WireError::TooLong { found: 120, .. })));
     }
 }

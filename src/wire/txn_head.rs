@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::{Gtid, GtidError, SourceId};
+use crate::core::stream::gtid_set::{PositionError, SourceId, TransactionId};
 use crate::core::stream::item::TxnPart;
-use crate::core::stream::log_details::{LogAuthor, LogDetails, RowPlace};
+use crate::core::stream::log_details::{LogAuthor, LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::wire::batch::ChangeHead;
@@ -30,8 +30,8 @@ enum SourceHead {
 }
 
 impl GtidHead {
-    pub(crate) fn of(gtid: &Gtid) -> Self {
-        let Gtid { source, number, padding } = gtid.clone();
+    pub(crate) fn new(gtid: &TransactionId) -> Self {
+        let TransactionId { source, number, padding } = gtid.clone();
         let source = match source {
             SourceId::Server { uuid, tag } => SourceHead::Server(uuid, tag),
             SourceId::Domain { domain, server_id } => SourceHead::Domain(domain, server_id),
@@ -41,14 +41,14 @@ impl GtidHead {
     }
 
     /// Validates the GTID. An invalid GTID would be stored in the job's progress and make that progress unreadable.
-    pub(crate) fn into_gtid(self) -> Result<Gtid, GtidError> {
+    pub(crate) fn into_gtid(self) -> Result<TransactionId, PositionError> {
         let Self { source, number, padding } = self;
         let source = match source {
             SourceHead::Server(uuid, tag) => SourceId::Server { uuid, tag },
             SourceHead::Domain(domain, server_id) => SourceId::Domain { domain, server_id },
             SourceHead::Log(name) => SourceId::Log(name),
         };
-        Gtid { source, number, padding }.validated()
+        TransactionId { source, number, padding }.validated()
     }
 }
 
@@ -65,9 +65,9 @@ pub(super) struct TxnHead {
 }
 
 impl TxnHead {
-    pub(crate) fn of(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
+    pub(crate) fn new(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
         Self {
-            gtid: GtidHead::of(&part.gtid),
+            gtid: GtidHead::new(&part.gtid),
             is_first: part.is_first,
             is_last: part.is_last,
             commit_us: part.commit_us,
@@ -78,7 +78,7 @@ impl TxnHead {
     }
 
     /// Builds the part from this head and its separately decoded changes.
-    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<Gtid>) -> Result<TxnPart, GtidError> {
+    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<TransactionId>) -> Result<TxnPart, PositionError> {
         Ok(TxnPart {
             gtid: self.gtid.into_gtid()?,
             is_first: self.is_first,
@@ -113,8 +113,8 @@ struct StatementHead {
 }
 
 impl DetailsHead {
-    pub(crate) fn of(details: &LogDetails) -> Self {
-        let statement = |places: &[RowPlace]| StatementHead {
+    pub(crate) fn new(details: &LogDetails) -> Self {
+        let statement = |places: &[RowLocation]| StatementHead {
             query: places[0].query.as_deref().map(str::to_owned),
             rows: places.iter().map(|place| (place.offset, place.row)).collect(),
         };
@@ -129,7 +129,7 @@ impl DetailsHead {
     pub(crate) fn into_details(self) -> LogDetails {
         let places = self.statements.into_iter().flat_map(|statement| {
             let query: Option<Arc<str>> = statement.query.map(Arc::from);
-            statement.rows.into_iter().map(move |(offset, row)| RowPlace {
+            statement.rows.into_iter().map(move |(offset, row)| RowLocation {
                 offset,
                 row,
                 query: query.clone(),

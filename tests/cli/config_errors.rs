@@ -141,7 +141,7 @@ fn listen_addresses_come_from_flags_and_environment() {
         name: Some(Override::flag("name", "n")),
         ..Overrides::default()
     };
-    let config = load_cluster(None, &flags.over(env)).expect("is valid");
+    let config = load_cluster(None, &flags.with_fallback(env)).expect("is valid");
     let listeners = [config.listen_admin, config.listen_http].map(|address| address.to_string());
     assert_eq!(listeners, ["0.0.0.0:1", "192.0.2.1:80"]);
 }

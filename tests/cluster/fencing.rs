@@ -65,7 +65,7 @@ async fn meta_schema_version_mismatch_is_refused() {
         .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
         .await;
     let acquired = Target::acquire(&fixture.sink, fixture.request("b")).await.map(drop);
-    let inspected = Ownership::of(&fixture.sink).inspect(&fixture.job).await.map(drop);
+    let inspected = Ownership::new(&fixture.sink).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
             matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
@@ -106,7 +106,7 @@ async fn takeover_writes_its_epoch_to_the_progress_row() {
     let new = fixture.acquire("b").await;
     let found = format!("SELECT epoch FROM {}.progress WHERE job <> ''", fixture.schema.meta);
     assert_eq!(servers().target.number(&found).await, new.epoch().0);
-    assert!(Ownership::of(&fixture.sink).fence_out(&fixture.request("c")).await.is_ok());
+    assert!(Ownership::new(&fixture.sink).fence_out(&fixture.request("c")).await.is_ok());
     assert_eq!(servers().target.number(&found).await, new.epoch().0 + 1, "stop --fence");
 }
 
@@ -359,7 +359,7 @@ async fn only_the_newest_of_racing_owners_commits() {
             ),
         }
     }
-    let newest = Ownership::of(&fixture.sink)
+    let newest = Ownership::new(&fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -415,7 +415,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
         );
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
-    let row = Ownership::of(&fixture.sink)
+    let row = Ownership::new(&fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -439,7 +439,7 @@ async fn released_job_has_no_owner_and_keeps_its_epoch() {
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));
     target.release().await.expect("released");
-    let row = Ownership::of(&fixture.sink)
+    let row = Ownership::new(&fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -482,12 +482,12 @@ async fn purge_fences_the_owner_and_removes_only_its_job() {
     let mut request = fixture.request("a");
     request.job = other.clone();
     let survivor = Target::acquire(&fixture.sink, request).await.expect("acquired");
-    assert!(Ownership::of(&fixture.sink).purge(&fixture.job).await.expect("purged"));
-    assert!(!Ownership::of(&fixture.sink).purge(&fixture.job).await.expect("nothing left"));
+    assert!(Ownership::new(&fixture.sink).purge(&fixture.job).await.expect("purged"));
+    assert!(!Ownership::new(&fixture.sink).purge(&fixture.job).await.expect("nothing left"));
     assert!(target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_err());
     assert!(fixture.rows().await.is_empty());
-    assert_eq!(Ownership::of(&fixture.sink).inspect(&fixture.job).await.expect("read"), None);
-    assert!(Ownership::of(&fixture.sink).inspect(&other).await.expect("read").is_some());
+    assert_eq!(Ownership::new(&fixture.sink).inspect(&fixture.job).await.expect("read"), None);
+    assert!(Ownership::new(&fixture.sink).inspect(&other).await.expect("read").is_some());
     survivor.close().await;
 }
 
@@ -501,7 +501,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request
     };
     assert_eq!(
-        Ownership::of(&fixture.sink).earlier(&asked(9)).await.expect("reached"),
+        Ownership::new(&fixture.sink).earlier(&asked(9)).await.expect("reached"),
         [],
         "no schema yet"
     );
@@ -510,7 +510,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request.cluster_id = peer::core::ids::ClusterId(cluster.repeat(64));
         Target::acquire(&fixture.sink, request).await.expect("acquired").close().await;
     }
-    let found = Ownership::of(&fixture.sink).earlier(&asked(7)).await.expect("reached");
+    let found = Ownership::new(&fixture.sink).earlier(&asked(7)).await.expect("reached");
     let incarnations: Vec<u64> = found.iter().map(|(job, _)| job.incarnation.0).collect();
     assert_eq!(incarnations, [1, 5], "not the one asked about, and none of another cluster");
     assert!(found.iter().all(|(_, instance)| *instance == fixture.request("a").instance));
@@ -550,7 +550,7 @@ async fn missing_create_privilege_is_a_fatal_error() {
 #[ignore = "needs MySQL"]
 async fn closed_fence_rejects_owners_unaware_of_the_stop() {
     let fixture = TargetFixture::new("shut").await;
-    let nobody = Ownership::of(&fixture.sink)
+    let nobody = Ownership::new(&fixture.sink)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached");
@@ -560,7 +560,7 @@ async fn closed_fence_rejects_owners_unaware_of_the_stop() {
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect("applied");
-    let ended = Ownership::of(&fixture.sink)
+    let ended = Ownership::new(&fixture.sink)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached")
@@ -597,19 +597,19 @@ async fn adoption_keeps_progress_and_fences_the_old_owner() {
     let mut ours = fixture.request("b");
     ours.cluster_id = peer::core::ids::ClusterId("d".repeat(64));
     ours.instance = JobInstanceId("2".repeat(32));
-    let foreign = Ownership::of(&fixture.sink)
+    let foreign = Ownership::new(&fixture.sink)
         .fence_out(&ours)
         .await
         .expect_err("not ours to stop");
     assert!(matches!(foreign, Error::ForeignProgress { .. }), "{foreign:?}");
-    let ended = Ownership::of(&fixture.sink)
+    let ended = Ownership::new(&fixture.sink)
         .adopt(&ours)
         .await
         .expect("reached")
         .expect("a row");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     assert_eq!(
-        Ownership::of(&fixture.sink).adopt(&ours).await.expect("reached"),
+        Ownership::new(&fixture.sink).adopt(&ours).await.expect("reached"),
         None,
         "it is ours now"
     );

@@ -17,7 +17,7 @@ use peer::core::job::task_report::TaskBrief;
 use peer::core::member::{Member, MemberState, TaskCounts};
 use peer::gossip::keys::{Profile, TASK_BYTES_MAX, VALUE_BYTES_MAX};
 use peer::gossip::membership::GOSSIP_INTERVAL;
-use peer::gossip::{Fact, GossipError, Leaving, Membership, MembershipConfig, TaskFact};
+use peer::gossip::{Departure, Fact, GossipError, Membership, MembershipConfig, TaskFact};
 use peer::wire::message::{GossipPacket, StreamKind};
 
 const SOON: Duration = Duration::from_secs(10);
@@ -149,7 +149,7 @@ async fn graceful_leave_is_announced_before_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(&Network::new(), dir.path(), 3).await;
     let leaver = nodes.pop().unwrap();
-    leaver.membership.leave(Leaving::ForGood).await.unwrap();
+    leaver.membership.leave(Departure::Permanent).await.unwrap();
     leaver.kill().await;
     for node in &nodes {
         let has_left = |roster: &[Member]| state_of(roster, "c") == [MemberState::Left];

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use peer::core::row::change::Change;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::TxnPart;
 use peer::core::stream::origin::Origin;
 use peer::core::stream::reader_event::ReaderEvent;
@@ -26,7 +26,7 @@ async fn reader(fixture: &TargetFixture) -> BinlogReader {
     let options = ReaderOptions {
         server_id: 3_300_000_000 + std::process::id(),
         replica_uuid: format!("00000000-0000-4000-9000-{:012x}", std::process::id()),
-        from: GtidSet::parse(&executed.unwrap()).unwrap(),
+        from: TransactionSet::parse(&executed.unwrap()).unwrap(),
         heartbeat: Duration::from_secs(1),
     };
     let scope = Scope::new(vec![(SchemaId(0), fixture.table())]);

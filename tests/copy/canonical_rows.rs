@@ -331,8 +331,8 @@ async fn normalized_json_decimals_match_the_binlog() {
     let mut values = Vec::new();
     layout.split(&row.0, &mut values).expect("fits");
     let document = values[1].expect("a document");
-    assert_eq!(tree::normal(document).expect("sound"), document);
+    assert_eq!(tree::normal_form(document).expect("sound"), document);
     let tree = JsonTree::decode(document).expect("sound");
     assert_eq!(tree.to_text().expect("sound"), "[1.10, 5, -0.5, 12.500]");
-    assert_eq!(text::letters(&tree), "mmmm");
+    assert_eq!(text::type_codes(&tree), "mmmm");
 }

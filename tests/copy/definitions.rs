@@ -41,7 +41,7 @@ async fn oversized_binlog_events_do_not_break_reading_definitions() {
     });
     let mut readings = 0;
     while !writing.is_finished() {
-        let read = definitions::of_job(&mut session, &spec, &Default::default()).await.unwrap();
+        let read = definitions::read_all(&mut session, &spec, &Default::default()).await.unwrap();
         assert_eq!(read.tables.len(), 1, "tables");
         readings += 1;
     }

@@ -4,7 +4,7 @@ use crate::support;
 use crate::support::target::first_progress;
 
 use mysql_async::prelude::Queryable;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableName};
 use peer::mysql::error::Error;
@@ -49,7 +49,7 @@ impl LoadFixture {
         let plan = copy_plan(SchemaId(0));
         let started = target
             .start(
-                first_progress(GtidSet::default().into(), session.server_uuid(), tables),
+                first_progress(TransactionSet::default().into(), session.server_uuid(), tables),
                 &[plan],
             )
             .await;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
-use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::gtid_set::PositionForm;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::flow::byte_channel::channel;
 use peer::flow::source::heartbeat::SourceHeartbeat;
 use peer::flow::source::sender::{MinimalTables, Outgoing};
@@ -18,8 +18,8 @@ use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::session::check_server;
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
-use peer::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
-use peer::mysql::stages::minimal_cut::MinimalCut;
+use peer::mysql::stages::merge_stage::{self, InterleaveArgs, InterleaveView};
+use peer::mysql::stages::minimal_cut::ImageMinimizer;
 use peer::mysql::stages::projector::Projector;
 use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;
@@ -217,7 +217,7 @@ async fn composite_keys_are_scanned_in_index_order() {
     let rows = values.join(",");
     let mut fixture = CopyFixture::new("composite", columns, &[&rows]).await;
     let mut chunks = 0;
-    while !fixture.merger.copy().is_done() {
+    while !fixture.interleaver.copy().is_done() {
         fixture.write("UPDATE {t} SET v = v + 1 WHERE d = 3").await;
         fixture.copy_chunk(7).await;
         chunks += 1;
@@ -272,11 +272,11 @@ async fn every_key_type_is_scanned_by_index() {
             fixture.write(&format!("INSERT INTO {{t}} VALUES ({key}, 0)")).await;
         }
         for chunk in 0..=keys.len() {
-            assert!(!fixture.merger.copy().is_done(), "{kind}: done after {chunk} chunks");
+            assert!(!fixture.interleaver.copy().is_done(), "{kind}: done after {chunk} chunks");
             fixture.write("UPDATE {t} SET v = v + 1").await;
             fixture.copy_chunk(1).await;
         }
-        assert!(fixture.merger.copy().is_done(), "{kind}: {} chunks", keys.len() + 1);
+        assert!(fixture.interleaver.copy().is_done(), "{kind}: {} chunks", keys.len() + 1);
         fixture.finish().await;
     }
 }
@@ -292,7 +292,11 @@ async fn small_chunk_avoids_a_full_table_scan() {
     }
     let before = handler_reads(&mut fixture.conn).await;
     let key = fixture.table.key.clone().expect("keyed");
-    let cursor = fixture.merger.copy().table(TABLE).and_then(|table| table.cursor().cloned());
+    let cursor = fixture
+        .interleaver
+        .copy()
+        .table(TABLE)
+        .and_then(|table| table.cursor().cloned());
     let condition =
         peer::mysql::source::chunks::key_range::condition(&fixture.table, &key, cursor.as_ref(), None).expect("a condition");
     fixture
@@ -334,8 +338,9 @@ async fn copy_under_writers(mut fixture: CopyFixture, statements: fn(u64) -> Str
             conn.disconnect().await.expect("disconnects");
         });
     }
-    let mut end: Option<GtidSet> = None;
-    let (mut sink, mut stages, mut outgoing) = start_stage(fixture.source.clone(), fixture.merger, fixture.reader, fixture.sink);
+    let mut end: Option<TransactionSet> = None;
+    let (mut sink, mut stages, mut outgoing) =
+        start_stage(fixture.source.clone(), fixture.interleaver, fixture.reader, fixture.sink);
     while end.as_ref().is_none_or(|end| !end.is_subset_of(&sink.passed)) || !sink.is_done {
         tokio::select! {
             item = outgoing.recv() => {
@@ -385,7 +390,7 @@ fn job_spec() -> peer::core::job::spec::JobSpec {
 
 fn start_stage(
     source: peer::core::job::spec::DatabaseSpec,
-    merger: peer::mysql::stages::merger::Merger,
+    interleaver: peer::mysql::stages::merger::Interleaver,
     mut reader: peer::mysql::source::binlog::reader::BinlogReader,
     sink: support::copy::Sink,
 ) -> Running {
@@ -393,7 +398,7 @@ fn start_stage(
     let (beats_out, beats) = watch::channel(SourceHeartbeat::default());
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
-    let merging = merge_stage::run(MergeArgs {
+    let merging = merge_stage::run(InterleaveArgs {
         catalog: Default::default(),
         unfinished: Default::default(),
         spec: job_spec(),
@@ -401,17 +406,17 @@ fn start_stage(
         copy_from: None,
         tables: Default::default(),
         next_scope: watch::Sender::default().subscribe(),
-        merger,
+        interleaver,
         projector: Projector::new(source.clone(), &[]).expect("no filters"),
-        minimal: MinimalCut::new(&[], watch::channel(MinimalTables::default()).1),
+        minimal: ImageMinimizer::new(&[], watch::channel(MinimalTables::default()).1),
         tasks,
-        series: CopySeries::of("snapshot-test"),
+        series: CopySeries::new("snapshot-test"),
         events,
         heartbeats: beats,
         prepared: watch::Sender::default(),
         out,
         copy_held: watch::channel(false).1,
-        view: watch::Sender::new(MergeView::default()),
+        view: watch::Sender::new(InterleaveView::default()),
     });
     let mut stages = JoinSet::new();
     stages.spawn(async move { format!("merge: {:?}", merging.await) });

@@ -274,7 +274,7 @@ async fn server_change_is_detected_on_reconnect() {
     let first = fixture.chunks.server_uuid().to_owned();
     let mut tasks = ChunkTasks::new(fixture.source.clone(), first);
     fixture.discard();
-    tasks.start(&mut fixture.merger);
+    tasks.start(&mut fixture.interleaver);
     let error = tasks.next().await.expect_err("the connection leads to another server");
     assert!(is_of_another_server(&error), "{error}");
 }

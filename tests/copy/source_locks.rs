@@ -317,7 +317,7 @@ async fn peer_that_stops_reading_results_releases_the_table() {
         .await;
     let mut frozen = session::connect_for_rows(&database(source)).await.unwrap();
     // The first row is taken, the others fill the buffers between the two.
-    let unread = frozen.within(Duration::from_secs(60), "a read", async |conn| {
+    let unread = frozen.with_timeout(Duration::from_secs(60), "a read", async |conn| {
         conn.query_iter(format!("SELECT v FROM {table}")).await.map(drop)
     });
     unread.await.unwrap();

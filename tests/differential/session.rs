@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::servers::{self, Dialect, Role, Server};
@@ -61,7 +61,7 @@ impl Session {
         self.runtime.block_on(self.server.dialect())
     }
 
-    pub fn executed(&self) -> GtidSet {
+    pub fn executed(&self) -> TransactionSet {
         self.runtime.block_on(self.server.executed())
     }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use serde_json::Value;
 
 use crate::differential::consumer::Consumer;
@@ -328,7 +328,7 @@ impl Trial<'_> {
     fn await_caught_up(&mut self) -> Result<(), Verdict> {
         let executed = self.reader().executed();
         self.await_status(|status| {
-            let applied = GtidSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
+            let applied = TransactionSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
             let copy = &status["copy"];
             let is_copied = !copy["tables"].is_null() && copy["tables_done"] == copy["tables"];
             status["state"] == "streaming" && is_copied && executed.is_subset_of(&applied)

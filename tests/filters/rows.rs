@@ -11,7 +11,7 @@ use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuestion};
+use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{self, Server, servers};
@@ -473,7 +473,7 @@ async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
     let mut wrong: Vec<String> = Vec::new();
     while accepted < FILTERS {
         let text = condition(&mut dice, 2);
-        let Ok(filter) = RowFilter::of(&text, &table) else { continue };
+        let Ok(filter) = RowFilter::new(&text, &table) else { continue };
         accepted += 1;
         let as_written = format!("SELECT id FROM {}.t WHERE {text}", schema.base);
         let canonical = format!("SELECT id FROM {}.t WHERE {}", schema.base, filter.sql());
@@ -485,23 +485,23 @@ async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
         let written = session.rows::<usize>(as_written.clone()).await;
         let written = written.unwrap_or_else(|error| panic!("{as_written}: {error}"));
         assert_eq!(written, expected, "seed {seed}: `{text}` is not what `{canonical}` says");
-        let unknown = rows.iter().filter(|row| filter.decides(row).unwrap().is_none());
-        let questions = unknown.map(|row| FilterQuestion {
+        let unknown = rows.iter().filter(|row| filter.evaluate(row).unwrap().is_none());
+        let questions = unknown.map(|row| FilterQuery {
             table: SchemaId(accepted),
             filter: &filter,
             constants: filter.constants(row).unwrap(),
         });
-        if let Err(error) = oracle.ask(questions.collect()).await {
+        if let Err(error) = oracle.evaluate(questions.collect()).await {
             wrong.push(format!("`{text}`: {error}"));
             continue;
         }
         for (id, row) in rows.iter().enumerate() {
-            let decided = filter.decides(row).unwrap();
+            let decided = filter.evaluate(row).unwrap();
             match decided {
                 Some(_) => alone += 1,
                 None => asked += 1,
             }
-            let found = decided.or_else(|| oracle.answer(SchemaId(accepted), filter.constants(row).unwrap()));
+            let found = decided.or_else(|| oracle.cached(SchemaId(accepted), filter.constants(row).unwrap()));
             let by = if decided.is_some() { "the evaluator" } else { "the constants" };
             if found != Some(expected.contains(&id)) {
                 wrong.push(format!("{by} on row {id}: {found:?}, `{text}` as `{canonical}`"));

@@ -68,7 +68,7 @@ fn examples(heading: &str) -> Vec<(&'static str, &'static str)> {
 fn documented_valid_filters_are_accepted() {
     let table = table();
     let bad = examples("### Accepted conditions").into_iter().filter_map(|(filter, _)| {
-        let refused = RowFilter::of(filter, &table).err()?;
+        let refused = RowFilter::new(filter, &table).err()?;
         Some(format!("{filter}: {refused}"))
     });
     let bad: Vec<String> = bad.collect();
@@ -80,7 +80,7 @@ fn documented_invalid_filters_are_refused() {
     let table = table();
     let mut bad = Vec::new();
     for (filter, why) in examples("### Refused conditions") {
-        match RowFilter::of(filter, &table) {
+        match RowFilter::new(filter, &table) {
             Ok(_) => bad.push(format!("{filter} is taken")),
             Err(_) if why.is_empty() => bad.push(format!("{filter} without a reason")),
             Err(told) => println!("{filter:<60} {told}"),
@@ -127,7 +127,7 @@ fn documented_functions_match_the_parser() {
             ];
             let is_call = arguments
                 .iter()
-                .any(|arguments| RowFilter::of(&format!("{word}({arguments}) IS NULL"), &table).is_ok());
+                .any(|arguments| RowFilter::new(&format!("{word}({arguments}) IS NULL"), &table).is_ok());
             assert!(
                 is_call || known.contains(&word),
                 "the page names `{word}`, which is not taken"

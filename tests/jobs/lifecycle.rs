@@ -5,8 +5,8 @@
 use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;
 use peer::core::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
-use peer::core::job::merge::{Claim, Effective, HoldKind, JobRecord, PAST_MAX, effective, hash, merge};
-use peer::core::job::operations::{self as operations, Actor, OperationError, Written};
+use peer::core::job::merge::{Claim, EffectiveState, HoldKind, JobRecord, PAST_MAX, effective, hash, merge};
+use peer::core::job::operations::{self as operations, Actor, OperationError, WriteResult};
 use peer::core::job::versions::{PAST_SPEC_BYTES_MAX, VersionError};
 use serde_json::{Value, json};
 
@@ -38,8 +38,8 @@ impl Side {
         self
     }
 
-    fn take(&mut self, written: Result<Written, OperationError>) -> &mut Self {
-        if let Written::Changed(record) = written.unwrap() {
+    fn take(&mut self, written: Result<WriteResult, OperationError>) -> &mut Self {
+        if let WriteResult::Changed(record) = written.unwrap() {
             self.record = Some(record);
         }
         self
@@ -76,23 +76,23 @@ impl Side {
 
     fn stop(&mut self) -> &mut Self {
         let record = operations::hold(self.record.as_ref().unwrap(), HoldKind::Stop, "", &mut self.actor);
-        self.take(record.map(Written::Changed))
+        self.take(record.map(WriteResult::Changed))
     }
 
     fn start(&mut self) -> &mut Self {
         let record = operations::release(self.record.as_ref().unwrap(), &mut self.actor);
-        self.take(record.map(Written::Changed))
+        self.take(record.map(WriteResult::Changed))
     }
 
     fn purge(&mut self) -> &mut Self {
         let record = operations::purge(self.record.as_ref().unwrap(), &mut self.actor);
-        self.take(record.map(Written::Changed))
+        self.take(record.map(WriteResult::Changed))
     }
 
     /// This side won the fence with `epoch` and runs the spec in force.
     fn own(&mut self, epoch: u64) -> &mut Self {
         let record = self.record();
-        let Effective::Run(run) = effective(record) else {
+        let EffectiveState::Run(run) = effective(record) else {
             panic!("nothing to run")
         };
         let claim = Claim {
@@ -127,7 +127,7 @@ fn spec(target: &str, rate: u64) -> Value {
 }
 
 /// The partition heals: whoever hears whom first, and however often, both sides hold the same record.
-fn heal(a: &mut Side, b: &mut Side) -> Effective {
+fn heal(a: &mut Side, b: &mut Side) -> EffectiveState {
     let joined = merge(a.record(), b.record());
     let other = merge(b.record(), a.record());
     assert_eq!(hash(&joined), hash(&other), "both sides agree");
@@ -141,9 +141,9 @@ fn heal(a: &mut Side, b: &mut Side) -> Effective {
     effective(a.record())
 }
 
-fn run_of(effective: Effective) -> (String, u64, bool) {
+fn run_of(effective: EffectiveState) -> (String, u64, bool) {
     match effective {
-        Effective::Run(run) => (
+        EffectiveState::Run(run) => (
             run.spec["sink"]["endpoint"]["host"].as_str().unwrap().to_owned(),
             run.spec["link"]["rate_bytes"].as_u64().unwrap(),
             run.is_conflict,
@@ -152,9 +152,9 @@ fn run_of(effective: Effective) -> (String, u64, bool) {
     }
 }
 
-fn hold_of(effective: Effective) -> HoldKind {
+fn hold_of(effective: EffectiveState) -> HoldKind {
     match effective {
-        Effective::Held(held) => held.kind,
+        EffectiveState::Held(held) => held.kind,
         other => panic!("expected a held job, found {other:?}"),
     }
 }
@@ -284,7 +284,7 @@ fn purge_wins_over_concurrent_edit_or_stop() {
         let (mut a, mut b) = partitioned();
         a.purge();
         act(&mut b);
-        assert_eq!(heal(&mut a, &mut b), Effective::Absent);
+        assert_eq!(heal(&mut a, &mut b), EffectiveState::Absent);
         b.submit(spec("m1", 0), "33");
         assert_eq!(run_of(heal(&mut a, &mut b)), ("m1".into(), 0, false));
         assert_eq!(
@@ -362,7 +362,7 @@ fn renewed_claim_wins_the_merge_and_can_be_released() {
 fn set_creates_a_version_and_records_its_author() {
     let (mut a, _) = partitioned();
     a.set(&["link.rate=10 MB/s", "apply.group_transactions=5"]).unwrap();
-    let view = JobHistoryView::of(a.record());
+    let view = JobHistoryView::new(a.record());
     assert_eq!((view.version, view.events.len()), (Some(2), 2));
     let set = &view.events[0];
     assert_eq!((set.what.as_str(), set.by.as_deref()), ("set", Some("person at a")));
@@ -384,7 +384,10 @@ fn revert_writes_an_earlier_spec_as_a_new_version() {
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m1".into(), 0, false));
     b.revert(2).unwrap();
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m2".into(), 3, false));
-    assert_eq!(JobHistoryView::of(a.record()).events[0].note.as_deref(), Some("to version 2"));
+    assert_eq!(
+        JobHistoryView::new(a.record()).events[0].note.as_deref(),
+        Some("to version 2")
+    );
 }
 
 #[test]

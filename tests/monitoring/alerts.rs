@@ -42,7 +42,7 @@ impl ConfigFolder {
     }
 
     fn tls(&self) -> Arc<ServerConfig> {
-        let certificate = HttpsCertificate::of_files(&self.0.path().join("ca.pem"), &self.0.path().join("key.pem"));
+        let certificate = HttpsCertificate::from_files(&self.0.path().join("ca.pem"), &self.0.path().join("key.pem"));
         certificate.unwrap().server_config().unwrap()
     }
 

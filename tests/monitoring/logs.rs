@@ -117,7 +117,7 @@ fn errors_with_values() -> Vec<Error> {
     let value = || Redactable::sensitive(text());
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
-            is_unique_clash: false,
+            is_unique_violation: false,
             table: "s.t".into(),
             kind: ConflictKind::Missing,
             operation: "update".into(),

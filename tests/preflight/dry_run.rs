@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckQuestion, CheckReport, Part, SourceFacts};
+use peer::core::check::report::{CheckPart, CheckReport, CheckRequest, SourceFacts};
 use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
@@ -15,14 +15,16 @@ use crate::support::servers::{servers, use_pair};
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn facts(spec: &JobSpec) -> SourceFacts {
-    let report = check_source(&CheckQuestion::of(Part::Source, spec), &now_us).await.unwrap();
+    let report = check_source(&CheckRequest::new(CheckPart::Source, spec), &now_us)
+        .await
+        .unwrap();
     report.source.unwrap()
 }
 
 async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
-    let question = CheckQuestion {
+    let question = CheckRequest {
         source: Some(source),
-        ..CheckQuestion::of(Part::Target, spec)
+        ..CheckRequest::new(CheckPart::Target, spec)
     };
     check_target(spec.sink.as_mysql().unwrap(), &question, &now_us).await.unwrap()
 }

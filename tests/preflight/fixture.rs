@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckQuestion, Part, ReplicaIds, SourceFacts};
+use peer::core::check::report::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
 use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
@@ -176,12 +176,12 @@ impl CheckFixture {
     pub async fn check(&self, case: &Case) -> Vec<Finding> {
         let mut spec = self.spec.clone();
         (case.spec)(&mut spec);
-        let question = CheckQuestion {
+        let question = CheckRequest {
             replica: Some(ReplicaIds {
                 server_id: REPLICA_NUMBER,
                 uuid: REPLICA_UUID.into(),
             }),
-            ..CheckQuestion::of(Part::Source, &spec)
+            ..CheckRequest::new(CheckPart::Source, &spec)
         };
         let report = check_source(&question, &now_us).await.expect("a look at the source");
         let mut findings = report.findings;
@@ -189,9 +189,9 @@ impl CheckFixture {
             (case.facts)(&mut facts);
             facts
         });
-        let question = CheckQuestion {
+        let question = CheckRequest {
             source,
-            ..CheckQuestion::of(Part::Target, &spec)
+            ..CheckRequest::new(CheckPart::Target, &spec)
         };
         let report = check_target(spec.sink.as_mysql().expect("MySQL"), &question, &now_us).await;
         findings.extend(report.expect("a look at the target").findings);

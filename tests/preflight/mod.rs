@@ -17,7 +17,7 @@ mod unsupported_servers;
 use fixture::{Case, CheckFixture, case};
 use peer::core::check::cluster;
 use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckQuestion, ClockReading, Part};
+use peer::core::check::report::{CheckPart, CheckRequest, ClockReading};
 use peer::mysql::preflight::check_source;
 use support::servers;
 
@@ -107,7 +107,7 @@ async fn all_missing_source_startup_options_are_reported() {
     spec.source.endpoint.port = odd.port;
     // A relay log needs GTIDs.
     spec.source.relay_bytes = Some(1 << 30);
-    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
+    let findings = check_source(&CheckRequest::new(CheckPart::Source, &spec), &fixture::now_us)
         .await
         .unwrap()
         .findings;
@@ -132,7 +132,7 @@ async fn all_missing_source_startup_options_are_reported() {
     let bad = findings.iter().find(|finding| finding.id == "PEER1354").unwrap();
     odd.run(&fixture::statements(bad.fix.reveal().split(" --").next().unwrap()))
         .await;
-    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
+    let findings = check_source(&CheckRequest::new(CheckPart::Source, &spec), &fixture::now_us)
         .await
         .unwrap()
         .findings;
@@ -159,14 +159,14 @@ async fn all_missing_source_startup_options_are_reported() {
 async fn clock_skew_is_reported_with_its_direction() {
     let fixture = CheckFixture::new("clock").await;
     let five_s_late = || fixture::now_us() - 5_000_000;
-    let report = check_source(&CheckQuestion::of(Part::Source, &fixture.spec), &five_s_late)
+    let report = check_source(&CheckRequest::new(CheckPart::Source, &fixture.spec), &five_s_late)
         .await
         .unwrap();
     let readings = [
         ("sh-1".to_owned(), ClockReading::default()),
         ("the source".to_owned(), report.clock.unwrap()),
     ];
-    let finding = cluster::clocks(&readings).unwrap();
+    let finding = cluster::check_clock_skew(&readings).unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}",
         finding.id,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::job::spec::Secret;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
@@ -36,7 +36,7 @@ async fn replica_with_the_same_uuid_or_server_id_is_reported() {
         let options = ReaderOptions {
             server_id: REPLICA_NUMBER,
             replica_uuid: uuid.into(),
-            from: GtidSet::default(),
+            from: TransactionSet::default(),
             heartbeat: Duration::from_secs(1),
         };
         let reader = BinlogReader::open(&fixture.spec.source.endpoint, options, Scope::new(Vec::new()))

@@ -2,7 +2,7 @@
 
 use peer::core::job::spec::{JobSpec, Secret, StartPoint, TlsMode};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::TableName;
 
@@ -209,7 +209,7 @@ fn settings() -> Vec<Case> {
 
 fn starts() -> Vec<Case> {
     let gtid = |text: &str| {
-        let set = GtidSet::parse(text).expect("a set");
+        let set = TransactionSet::parse(text).expect("a set");
         move |spec: &mut JobSpec| spec.source.start = StartPoint::Gtid(set.clone())
     };
     vec![

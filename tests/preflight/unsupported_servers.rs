@@ -1,7 +1,7 @@
 //! Servers that are not supported: a fake server that says what MariaDB 10.4 and MySQL 5.6 say, and nothing more.
 
 use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckQuestion, Part};
+use peer::core::check::report::{CheckPart, CheckRequest};
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -114,8 +114,10 @@ async fn unsupported_server_reports_only_its_version() {
         let port = fake_server(version, has_uuid).await;
         let mut spec = fixture.spec.clone();
         (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (port, port);
-        let source = check_source(&CheckQuestion::of(Part::Source, &spec), &now_us).await.unwrap();
-        let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckQuestion::of(Part::Target, &spec));
+        let source = check_source(&CheckRequest::new(CheckPart::Source, &spec), &now_us)
+            .await
+            .unwrap();
+        let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckRequest::new(CheckPart::Target, &spec));
         let target = check_target(sink, &question, &now_us).await.unwrap();
         for findings in [source.findings, target.findings] {
             let about_server = |finding: &&Finding| finding.severity == Severity::Fail && finding.id != "PEER1364";

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use peer::core::apply::group::Group;
 use peer::core::ids::{ClusterId, Seq};
 use peer::core::row::minimal_image::MinimalImages;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
@@ -32,7 +32,7 @@ struct Mirror {
     names: Vec<&'static str>,
     tables: Vec<TableSchema>,
     target: Target,
-    executed: GtidSet,
+    executed: TransactionSet,
 }
 
 impl Mirror {
@@ -140,8 +140,8 @@ impl Mirror {
         for change in parts.iter_mut().flat_map(|part| &mut part.changes) {
             let id = change.table();
             if minimal.contains(&id) {
-                let images = MinimalImages::of(&self.tables[id.0 as usize]).expect("the sink knows");
-                *change = images.cut(change.clone()).expect("a row of it");
+                let images = MinimalImages::new(&self.tables[id.0 as usize]).expect("the sink knows");
+                *change = images.minimize(change.clone()).expect("a row of it");
             }
         }
         fold_some(&self.tables, parts, &minimal)
@@ -204,9 +204,9 @@ async fn run_on_source(fixture: &TargetFixture, statements: &[&str]) {
     conn.disconnect().await.expect("disconnects");
 }
 
-async fn executed(session: &mut Session) -> GtidSet {
+async fn executed(session: &mut Session) -> TransactionSet {
     let text: Option<String> = session.first("SELECT @@global.gtid_executed").await.expect("a set");
-    GtidSet::parse(&text.expect("one row")).expect("a set")
+    TransactionSet::parse(&text.expect("one row")).expect("a set")
 }
 
 const ALL_TYPES: &str = "CREATE TABLE S.v (id BIGINT UNSIGNED NOT NULL PRIMARY KEY, i1 TINYINT, i2 SMALLINT UNSIGNED, i3 MEDIUMINT, i4 INT, \
@@ -569,7 +569,7 @@ async fn target_with_replica_skip_errors_gets_no_row_events() {
     let careless = support::servers::start("careless", &["--replica-skip-errors=1032,1062"]);
     for (server, is_taken) in [(servers().target, true), (careless, false)] {
         let mut session = ApplySession::connect(&database(server)).await.expect("a session");
-        assert_eq!(session.takes_row_events().await.expect("an answer"), is_taken);
+        assert_eq!(session.accepts_row_events().await.expect("an answer"), is_taken);
     }
 }
 
@@ -585,7 +585,7 @@ async fn missing_row_with_a_minimal_image_rolls_back_as_a_conflict() {
     let group = mirror.cut(&["UPDATE S.t SET v = 1"]).await;
     mirror.target.apply_group(&group).await.expect_err("a row is missing");
     assert!(
-        mirror.target.tables().needs_whole_images() && mirror.target.conflicts() == 0,
+        mirror.target.tables().needs_full_images() && mirror.target.conflicts() == 0,
         "people see whole rows"
     );
     mirror.executed = before;
@@ -789,7 +789,7 @@ async fn nonempty_or_mismatched_target_table_is_refused() {
     ] {
         if let Err(error) = target
             .start(
-                first_progress(GtidSet::default().into(), "u", vec![fixture.table()]),
+                first_progress(TransactionSet::default().into(), "u", vec![fixture.table()]),
                 &[copy_plan(SchemaId(0))],
             )
             .await
@@ -816,7 +816,7 @@ async fn nonempty_or_mismatched_target_table_is_refused() {
     server.run(&[&format!("DELETE FROM {table}")]).await;
     target
         .start(
-            first_progress(GtidSet::default().into(), "u", vec![fixture.table()]),
+            first_progress(TransactionSet::default().into(), "u", vec![fixture.table()]),
             &[copy_plan(SchemaId(0))],
         )
         .await

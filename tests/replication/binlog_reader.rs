@@ -10,7 +10,7 @@ use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
 use peer::core::row::value::{DateTimeValue, Value};
-use peer::core::stream::gtid_set::{Gtid, GtidSet};
+use peer::core::stream::gtid_set::{TransactionId, TransactionSet};
 use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::schema_change::{DdlStep, RowEffect};
@@ -40,10 +40,10 @@ fn database() -> DatabaseSpec {
     }
 }
 
-async fn executed() -> GtidSet {
+async fn executed() -> TransactionSet {
     let mut session = Session::connect(&database()).await.unwrap();
     let text: Option<String> = session.first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
-    GtidSet::parse(&text.unwrap()).unwrap()
+    TransactionSet::parse(&text.unwrap()).unwrap()
 }
 
 async fn table_of(schema: &TestSchema, table: &str) -> TableSchema {
@@ -52,7 +52,7 @@ async fn table_of(schema: &TestSchema, table: &str) -> TableSchema {
     inspect::tables(&mut session, &[name]).await.unwrap().remove(0)
 }
 
-async fn open(from: GtidSet, table: TableSchema, id: u32) -> BinlogReader {
+async fn open(from: TransactionSet, table: TableSchema, id: u32) -> BinlogReader {
     let options = ReaderOptions {
         server_id: 3_000_000_000 + std::process::id() * 16 + id,
         replica_uuid: format!("00000000-0000-4000-8000-{:08x}{id:04x}", std::process::id()),
@@ -80,7 +80,7 @@ async fn next(reader: &mut BinlogReader) -> Result<ReaderEvent, Error> {
 /// A transaction that has changes in scope.
 #[derive(Debug)]
 struct Transaction {
-    gtid: Gtid,
+    gtid: TransactionId,
     parts: Vec<Vec<Change>>,
     end: BinlogPosition,
 }
@@ -92,7 +92,7 @@ impl Transaction {
 }
 
 /// The next transaction with changes; every GTID that passes is added to `seen`.
-async fn transaction(reader: &mut BinlogReader, seen: &mut GtidSet) -> Result<Transaction, Error> {
+async fn transaction(reader: &mut BinlogReader, seen: &mut TransactionSet) -> Result<Transaction, Error> {
     let mut open = None;
     loop {
         match next(reader).await? {
@@ -121,7 +121,7 @@ async fn transaction(reader: &mut BinlogReader, seen: &mut GtidSet) -> Result<Tr
 
 /// Reads until an error comes; it must come before anything in scope.
 async fn refusal(reader: &mut BinlogReader) -> Error {
-    match transaction(reader, &mut GtidSet::default()).await {
+    match transaction(reader, &mut TransactionSet::default()).await {
         Ok(found) => panic!("expected a refusal, found {found:?}"),
         Err(error) => error,
     }
@@ -369,7 +369,7 @@ fn assert_same(column: &str, kind: &ColumnKind, value: &Value<'_>, server: &[u8]
 }
 
 /// Makes the table and fills it; the set is what was executed before it was filled.
-async fn matrix_table(schema: &TestSchema) -> GtidSet {
+async fn matrix_table(schema: &TestSchema) -> TransactionSet {
     let columns: Vec<_> = COLUMNS
         .iter()
         .enumerate()
@@ -429,7 +429,7 @@ async fn decoded_values_match_the_server_for_every_type() {
         .unwrap();
     assert_eq!(rows.len(), 5);
     for row in rows {
-        let found = transaction(&mut reader, &mut GtidSet::default()).await.unwrap();
+        let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
         assert_eq!(found.rows(), 1);
         let image = after(&found.parts[0][0]).clone();
         let mut values = Vec::new();
@@ -627,7 +627,7 @@ async fn statement_format_writes_are_refused_unless_provably_unrelated() {
     ])
     .await;
     let mut reader = open(from, table, 50).await;
-    let found = transaction(&mut reader, &mut GtidSet::default()).await.unwrap();
+    let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
     assert_eq!(found.rows(), 1);
     reader.close().await;
 }
@@ -654,7 +654,10 @@ async fn only_ddl_on_selected_tables_is_emitted() {
     ])
     .await;
     let mut reader = open(from, table, 5).await;
-    assert_eq!(transaction(&mut reader, &mut GtidSet::default()).await.unwrap().rows(), 1);
+    assert_eq!(
+        transaction(&mut reader, &mut TransactionSet::default()).await.unwrap().rows(),
+        1
+    );
     let ddl = loop {
         match next(&mut reader).await.unwrap() {
             ReaderEvent::Ddl(ddl) => break ddl,
@@ -700,7 +703,7 @@ async fn compressed_transaction_is_decoded() {
     ])
     .await;
     let mut reader = open(from, table, 6).await;
-    let mut seen = GtidSet::default();
+    let mut seen = TransactionSet::default();
     let compressed = transaction(&mut reader, &mut seen).await.unwrap();
     assert_eq!(compressed.rows(), 3001);
     assert!(compressed.end.offset > 0, "{:?}", compressed.end);
@@ -771,7 +774,7 @@ async fn gtid_set_of_another_server_is_refused() {
     let table = small_table(&schema).await;
     let mut session = Session::connect(&database()).await.unwrap();
     let uuid: Option<String> = session.first("SELECT @@server_uuid").await.unwrap();
-    let ahead = GtidSet::parse(&format!("{}:1-9000000000", uuid.unwrap())).unwrap();
+    let ahead = TransactionSet::parse(&format!("{}:1-9000000000", uuid.unwrap())).unwrap();
     let mut reader = open(ahead, table, 9).await;
     let error = loop {
         if let Err(error) = next(&mut reader).await {
@@ -819,7 +822,7 @@ async fn password_login_works_with_and_without_tls() {
         let scope = || Scope::new(vec![(SchemaId(0), table.clone())]);
         let mut reader = BinlogReader::open(&with("secret"), options.clone(), scope()).await.unwrap();
         run(&[format!("INSERT INTO {}.t VALUES ({id}, '')", schema.base)]).await;
-        let found = transaction(&mut reader, &mut GtidSet::default()).await.unwrap();
+        let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
         assert_eq!(found.rows(), 1, "{tls:?}");
         reader.close().await;
         let refused = BinlogReader::open(&with("wrong"), options, scope()).await.unwrap_err();

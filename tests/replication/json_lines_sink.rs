@@ -17,16 +17,16 @@ use peer::core::fault::Fault;
 use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::SinkPhase;
-use peer::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use peer::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::gtid_set::{Gtid, GtidSet};
+use peer::core::stream::gtid_set::{TransactionId, TransactionSet};
 use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
-use peer::flow::byte_channel::Weighed;
+use peer::flow::byte_channel::SizedItem;
 use peer::flow::error::FlowError;
 use peer::flow::sink::meter::{Committed, SinkMeter};
 use peer::flow::sink::{ApplyJob, ItemReceiver, OwnershipStore, Sink, SinkReporter, StreamEnd};
@@ -113,21 +113,21 @@ impl OwnershipStore for Files {
         Ok(Vec::new())
     }
 
-    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, FlowError> {
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, FlowError> {
         let Some(before) = self.inspect(&request.job).await? else {
             return Ok(None);
         };
         let epoch = Epoch(before.epoch.0 + 1);
         std::fs::write(self.folder.join("fence"), epoch.to_string()).unwrap();
         let target_uuid = "files".into();
-        Ok(Some(EndedOwner {
+        Ok(Some(EvictedOwner {
             before,
             epoch,
             target_uuid,
         }))
     }
 
-    async fn adopt(&self, _: &AcquireRequest) -> Result<Option<EndedOwner>, FlowError> {
+    async fn adopt(&self, _: &AcquireRequest) -> Result<Option<EvictedOwner>, FlowError> {
         Ok(None)
     }
 
@@ -146,7 +146,7 @@ struct JsonLines {
 }
 
 impl JsonLines {
-    fn commit(&mut self, report: &SinkReporter, added: &GtidSet, rows: usize) -> Result<(), FlowError> {
+    fn commit(&mut self, report: &SinkReporter, added: &TransactionSet, rows: usize) -> Result<(), FlowError> {
         match self.files.epoch() {
             Some(found) if found == self.epoch => {}
             found => return Err(Error::FenceLost { held: self.epoch, found }.into()),
@@ -192,12 +192,12 @@ impl JsonLines {
                 ..
             } => {
                 self.progress.catalog = catalog;
-                let row = |plan: &CopyPlan| CopyRow::begun(self.progress.tables[plan.table.0 as usize].name.clone(), None);
+                let row = |plan: &CopyPlan| CopyRow::started(self.progress.tables[plan.table.0 as usize].name.clone(), None);
                 self.progress.copy = copy.iter().map(row).collect();
                 self.progress.source_uuid = source_uuid;
                 report.meter().started(executed.gtids(), &self.progress.copy);
                 self.progress.executed = executed;
-                self.commit(report, &GtidSet::default(), 0)?;
+                self.commit(report, &TransactionSet::default(), 0)?;
             }
             Item::Chunk(chunk) => {
                 let lines: Vec<Value> = chunk.rows.iter().map(|row| self.line("copy", chunk.table, row)).collect();
@@ -206,7 +206,7 @@ impl JsonLines {
                 copied.rows += chunk.rows.len() as u64;
                 copied.is_done = chunk.is_last;
                 report.meter().copied(copied);
-                self.commit(report, &GtidSet::default(), chunk.rows.len())?;
+                self.commit(report, &TransactionSet::default(), chunk.rows.len())?;
             }
             Item::Txn(part) => {
                 for change in &part.changes {
@@ -217,7 +217,7 @@ impl JsonLines {
                     self.open.push(line);
                 }
                 if part.is_last {
-                    let mut added = GtidSet::default();
+                    let mut added = TransactionSet::default();
                     added.add(&part.gtid);
                     self.commit(report, &added, self.open.len())?;
                 }
@@ -286,13 +286,13 @@ impl Sink for JsonLines {
         loop {
             let arrived = tokio::select! {
                 () = stop.cancelled() => return Ok(StreamEnd::Stopped),
-                arrived = items.recv() => arrived.map(Weighed::into_item),
+                arrived = items.recv() => arrived.map(SizedItem::into_item),
             };
             let Some(arrived) = arrived else {
                 return Ok(StreamEnd::Drained);
             };
             self.take(arrived.item, report)?;
-            report.give_credit(arrived.credit);
+            report.grant_credit(arrived.credit);
         }
     }
 
@@ -329,8 +329,8 @@ fn start(folder: &TempDir) -> SinkHarness {
     SinkHarness::start::<JsonLines>(parse_job(JOB).unwrap(), |_| Files::of(folder))
 }
 
-fn set(last: u64) -> GtidSet {
-    GtidSet::parse(&format!("{UUID}:1-{last}")).unwrap()
+fn set(last: u64) -> TransactionSet {
+    TransactionSet::parse(&format!("{UUID}:1-{last}")).unwrap()
 }
 
 fn row(id: i32) -> Row {
@@ -350,7 +350,7 @@ fn part(number: u64, is_first: bool, is_last: bool) -> Item {
     Item::Txn(TxnPart {
         acknowledged: None,
         details: None,
-        gtid: Gtid::parse(&format!("{UUID}:{number}")).unwrap(),
+        gtid: TransactionId::parse(&format!("{UUID}:{number}")).unwrap(),
         is_first,
         is_last,
         prepared: None,

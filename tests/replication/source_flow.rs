@@ -11,8 +11,8 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::{ClusterId, Incarnation, JobId, Seq};
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::ErrorReport;
-use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::gtid_set::PositionForm;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::{Chunk, Item};
 use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::table::schema::TableName;
@@ -174,7 +174,7 @@ async fn progress_now(spec: &JobSpec, copy: impl Fn(TableName) -> CopyRow) -> Pr
 fn copied(table: TableName) -> CopyRow {
     CopyRow {
         is_done: true,
-        ..CopyRow::begun(table, None)
+        ..CopyRow::started(table, None)
     }
 }
 
@@ -236,7 +236,7 @@ async fn copy_resumes_at_its_cursor_but_restarts_keyless_tables() {
         CopyRow {
             cursor,
             rows: 2,
-            ..CopyRow::begun(table, None)
+            ..CopyRow::started(table, None)
         }
     };
     let progress = progress_now(&spec, copy).await;
@@ -260,7 +260,7 @@ async fn source_missing_applied_transactions_is_refused() {
     let mut progress = progress_now(&spec, copied).await;
     // Its own transactions: it cannot catch up with them.
     let ahead = format!("{}:1000000001-1000000003", progress.source_uuid);
-    progress.executed.union(&GtidSet::parse(&ahead).expect("a set"));
+    progress.executed.union(&TransactionSet::parse(&ahead).expect("a set"));
     let mut subscription = subscribe(spec, progress).await;
     let report = subscription.failure().await;
     assert_eq!(report.class, Disposition::Fatal);
@@ -280,7 +280,7 @@ async fn source_may_catch_up_after_failback() {
     let mut progress = progress_now(&spec, copied).await;
     // The job began here, followed another server meanwhile, and comes back before this one has everything.
     let other = format!("00000000-0000-4000-8000-{:012x}:1", std::process::id());
-    progress.executed.union(&GtidSet::parse(&other).expect("a set"));
+    progress.executed.union(&TransactionSet::parse(&other).expect("a set"));
     let mut subscription = subscribe(spec, progress).await;
     // The flow polls the executed set for as long as the server lacks a transaction.
     servers().source.await_queries("gtid_executed", 15).await;
@@ -345,7 +345,7 @@ async fn table_created_during_discovery_is_included() {
         next.scope(),
         progress.tables,
         progress.source_uuid.clone(),
-        GtidSet::default(),
+        TransactionSet::default(),
     )
     .await;
     let lookup = lookup.expect("the source answers");

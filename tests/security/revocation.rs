@@ -27,7 +27,10 @@ fn address(peers: &PeerGroup, name: &str) -> SocketAddr {
 }
 
 async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
-    let error = thief.ask(address, &Request::Ping).await.expect_err("the thief is refused");
+    let error = thief
+        .request(address, &Request::Ping)
+        .await
+        .expect_err("the thief is refused");
     assert_eq!(error.fault().code, "PEER1210", "{error}");
 }
 
@@ -64,7 +67,7 @@ async fn p8_revoked_key_is_refused_everywhere_even_after_restarts() {
 
     peers.any().json(&["node", "revoke", "lost", "--undo"]).unwrap();
     assert_eq!(
-        thief.ask(address(&peers, "one"), &Request::Ping).await.unwrap(),
+        thief.request(address(&peers, "one"), &Request::Ping).await.unwrap(),
         Response::Pong
     );
 }

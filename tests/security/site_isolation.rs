@@ -98,7 +98,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
         let any = "127.0.0.1:0".parse().unwrap();
         let (intruder, _streams) = Endpoint::bind(EndpointConfig::new(any, NodeId("intruder".into()), key, "default")).unwrap();
         for request in requests {
-            let answer = intruder.ask(victim, &request).await.unwrap();
+            let answer = intruder.request(victim, &request).await.unwrap();
             assert!(
                 matches!(&answer, Response::Refused { fault } if fault.code == "PEER2089"),
                 "{request:?}: {answer:?}"

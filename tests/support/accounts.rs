@@ -58,7 +58,7 @@ pub fn at_server(text: &str, one: Server, other: Server) -> String {
 
 /// Gives a job's accounts their rights, where they are those of the tests.
 pub fn grant_for_job(spec: &JobSpec) {
-    let grants = JobGrants::of(spec);
+    let grants = JobGrants::new(spec);
     let sources = spec.source.servers();
     let sources = sources.iter().map(|server| (server, &grants.source));
     for (endpoint, account) in sources.chain([(spec.sink.endpoint(), &grants.target)]) {

@@ -13,8 +13,8 @@ use peer::core::job::spec::DatabaseSpec;
 use peer::core::row::change::{Change, Key, Row};
 use peer::core::row::key::key_of;
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::gtid_set::PositionForm;
+use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::{Chunk, Item};
 use peer::core::stream::position::is_at_or_after;
 use peer::core::stream::progress::CopyRow;
@@ -26,7 +26,7 @@ use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::source::binlog::positions::binlog_end;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::stages::merger::Merger;
+use peer::mysql::stages::merger::Interleaver;
 
 use super::accounts;
 use super::job::JobFile;
@@ -42,12 +42,12 @@ pub struct Sink {
     layout: RowLayout,
     pub by_key: BTreeMap<Key, Row>,
     pub bag: BTreeMap<Vec<u8>, u64>,
-    pub passed: GtidSet,
+    pub passed: TransactionSet,
     pub is_done: bool,
 }
 
 impl Sink {
-    pub fn new(table: &TableSchema, passed: GtidSet) -> Self {
+    pub fn new(table: &TableSchema, passed: TransactionSet) -> Self {
         let layout = RowLayout::new(table);
         Self {
             table: table.clone(),
@@ -123,7 +123,7 @@ pub struct CopyFixture {
     pub source: DatabaseSpec,
     pub conn: Conn,
     pub table: TableSchema,
-    pub merger: Merger,
+    pub interleaver: Interleaver,
     pub reader: BinlogReader,
     pub chunks: ChunkReader,
     pub sink: Sink,
@@ -167,9 +167,9 @@ impl CopyFixture {
             .await
             .expect("answers")
             .executed;
-        let copy = [CopyRow::begun(table.name.clone(), None)];
+        let copy = [CopyRow::started(table.name.clone(), None)];
         Self {
-            merger: Merger::new(&source, std::slice::from_ref(&table), &copy, start.clone().into()),
+            interleaver: Interleaver::new(&source, std::slice::from_ref(&table), &copy, start.clone().into()),
             reader: open_reader(&source, &table, start.clone()).await,
             chunks: ChunkReader::open(&source).await.expect("connects"),
             sink: Sink::new(&table, start),
@@ -193,13 +193,13 @@ impl CopyFixture {
 
     /// Finds the bound `rows` keys on and opens the chunk.
     pub async fn open(&mut self, rows: u64) {
-        let copied = self.merger.copy().table(TABLE).expect("in the copy").cursor().cloned();
+        let copied = self.interleaver.copy().table(TABLE).expect("in the copy").cursor().cloned();
         let high = self
             .chunks
             .bound(&self.table, copied.as_ref(), rows)
             .await
             .expect("finds a bound");
-        self.range = Some(self.merger.open(TABLE, high));
+        self.range = Some(self.interleaver.open(TABLE, high));
     }
 
     fn range(&self) -> KeyRange {
@@ -212,11 +212,11 @@ impl CopyFixture {
         self.await_visibility().await;
         let outcome = self.chunks.read(&self.table, &range, BYTES_MAX).await.expect("reads");
         assert!(matches!(outcome, ReadOutcome::Rows(_)), "expected rows, found {outcome:?}");
-        self.merger.put_read(TABLE, outcome);
+        self.interleaver.put_read(TABLE, outcome);
     }
 
     pub async fn await_visibility(&mut self) {
-        let waited = self.chunks.wait_for(self.merger.merged()).await;
+        let waited = self.chunks.wait_for(self.interleaver.processed()).await;
         waited.expect("the source has executed what it streamed");
     }
 
@@ -244,18 +244,18 @@ impl CopyFixture {
             high_mark,
             ..ReadRows::default()
         };
-        self.merger.put_read(TABLE, ReadOutcome::Rows(read));
+        self.interleaver.put_read(TABLE, ReadOutcome::Rows(read));
     }
 
     /// Forgets the open chunk, as after a read that was of no use.
     pub fn discard(&mut self) {
-        self.merger.put_read(TABLE, ReadOutcome::Discarded);
+        self.interleaver.put_read(TABLE, ReadOutcome::Discarded);
     }
 
     /// Closes the chunk if its time has come; true: it was emitted.
     pub fn close(&mut self) -> bool {
         let mut items = Vec::new();
-        self.merger.end_chunks(&mut items).expect("rows fit");
+        self.interleaver.end_chunks(&mut items).expect("rows fit");
         let is_closed = !items.is_empty();
         items.into_iter().for_each(|item| self.sink.apply(item));
         is_closed
@@ -263,7 +263,7 @@ impl CopyFixture {
 
     /// The open chunk of a keyless table was of no use; it is opened anew by the next step.
     pub fn is_stale(&mut self) -> bool {
-        !self.close() && !self.merger.copy().table(TABLE).expect("in the copy").is_open()
+        !self.close() && !self.interleaver.copy().table(TABLE).expect("in the copy").is_open()
     }
 
     /// Passes everything that is in the binlog now.
@@ -271,7 +271,7 @@ impl CopyFixture {
         let mut session = Session::connect(&self.source).await.expect("connects");
         let end = binlog_end(&mut session).await.expect("a position");
         session.close().await;
-        while !self.merger.is_between() || !is_at_or_after(self.merger.position(), &end) {
+        while !self.interleaver.is_at_boundary() || !is_at_or_after(self.interleaver.position(), &end) {
             let event = tokio::time::timeout(Duration::from_secs(20), self.reader.next());
             let event = event.await.expect("the stream moves").expect("the stream lives");
             // Other tests write XA transactions to the same server: of this table they have no rows.
@@ -279,7 +279,7 @@ impl CopyFixture {
                 continue;
             }
             let mut items = Vec::new();
-            self.merger.take(event, &mut items).await.expect("merges");
+            self.interleaver.push(event, &mut items).await.expect("merges");
             items.into_iter().for_each(|item| self.sink.apply(item));
         }
     }
@@ -294,7 +294,7 @@ impl CopyFixture {
 
     /// Copies what is left and compares.
     pub async fn finish(mut self) {
-        while !self.merger.copy().is_done() {
+        while !self.interleaver.copy().is_done() {
             self.copy_chunk(1000).await;
         }
         self.follow().await;
@@ -311,13 +311,13 @@ impl CopyFixture {
         let ReadOutcome::Rows(read) = outcome else {
             panic!("expected rows, found {outcome:?}")
         };
-        let mut sink = Sink::new(&self.table, GtidSet::default());
+        let mut sink = Sink::new(&self.table, TransactionSet::default());
         read.rows.into_iter().for_each(|row| sink.insert(row));
         sink
     }
 }
 
-pub async fn open_reader(source: &DatabaseSpec, table: &TableSchema, from: GtidSet) -> BinlogReader {
+pub async fn open_reader(source: &DatabaseSpec, table: &TableSchema, from: TransactionSet) -> BinlogReader {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let id = 1_000_000 + std::process::id() % 100_000 * 100 + number;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use serde_json::Value;
 
 use crate::support::broker::{Broker, ConsumedRecord};
@@ -60,7 +60,7 @@ impl TestCluster {
         let executed = self.runtime.block_on(self.source.executed());
         self.await_status("everything is written", |status| {
             assert_ne!(status["state"], "failed");
-            let applied = GtidSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
+            let applied = TransactionSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
             status["state"] == "streaming" && executed.is_subset_of(&applied)
         });
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long a socket waits before it looks whether the relay is over.
-const PATIENCE: Duration = Duration::from_millis(50);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Passes datagrams between one peer and whoever talks to it, until dropped.
 pub struct Relay {
@@ -29,7 +29,7 @@ impl Relay {
     /// Stands in front of the peer that listens at `to`.
     pub fn start(to: &str, is_captured: bool) -> Self {
         let front = UdpSocket::bind("127.0.0.1:0").unwrap();
-        front.set_read_timeout(Some(PATIENCE)).unwrap();
+        front.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let address = front.local_addr().unwrap().to_string();
         let inner = Arc::new(Inner {
             to: to.to_owned(),
@@ -100,7 +100,7 @@ impl Inner {
     fn upstream_socket(self: Arc<Self>, from: SocketAddr) -> UdpSocket {
         let back = UdpSocket::bind("127.0.0.1:0").unwrap();
         back.connect(&self.to).unwrap();
-        back.set_read_timeout(Some(PATIENCE)).unwrap();
+        back.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let answers = back.try_clone().unwrap();
         std::thread::spawn(move || {
             let mut buffer = [0; 65536];

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
@@ -229,7 +229,7 @@ impl Server {
     }
 
     /// Everything it has executed, in the form that a new job would use.
-    pub async fn executed(&self) -> GtidSet {
+    pub async fn executed(&self) -> TransactionSet {
         let mut conn = self.conn().await;
         let sql = "SELECT /*M! @@gtid_binlog_state */ /*!50700 IF(@@gtid_mode = 'ON', @@GLOBAL.gtid_executed, NULL) */";
         let found: Option<Option<String>> = conn.query_first(sql).await.expect("a set");
@@ -241,7 +241,7 @@ impl Server {
                 format!("{file}:{offset}")
             }
         };
-        GtidSet::parse(&text).expect("a set")
+        TransactionSet::parse(&text).expect("a set")
     }
 
     /// What proves this server: the digits in `certificate = "sha256:DIGITS"` of a job. An account with a password needs it, since the

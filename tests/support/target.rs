@@ -10,7 +10,7 @@ use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInsta
 use peer::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, Secret, TlsMode};
 use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Row};
-use peer::core::stream::gtid_set::{Gtid, GtidSet};
+use peer::core::stream::gtid_set::{TransactionId, TransactionSet};
 use peer::core::stream::item::{CopyPlan, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::{BinlogPosition, Position};
@@ -174,7 +174,9 @@ pub async fn complete(target: &mut Target) -> Result<Vec<Seq>, Error> {
 }
 
 pub fn gtids(interval: &str) -> Position {
-    GtidSet::parse(&format!("{SOURCE_UUID}:{interval}")).expect("a set").into()
+    TransactionSet::parse(&format!("{SOURCE_UUID}:{interval}"))
+        .expect("a set")
+        .into()
 }
 
 /// One group of these parts.
@@ -210,7 +212,7 @@ pub fn part(number: u64, changes: Vec<Change>) -> TxnPart {
     TxnPart {
         acknowledged: None,
         details: None,
-        gtid: Gtid::parse(&format!("{SOURCE_UUID}:{number}")).expect("a GTID"),
+        gtid: TransactionId::parse(&format!("{SOURCE_UUID}:{number}")).expect("a GTID"),
         is_first: true,
         is_last: true,
         prepared: None,

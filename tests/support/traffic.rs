@@ -12,7 +12,7 @@ use super::servers::servers;
 use super::wait::until_async;
 
 /// The interval between two rows, and between two polls of the target.
-const PAUSE: Duration = Duration::from_millis(20);
+const DELAY: Duration = Duration::from_millis(20);
 
 /// Lets a test's writer pause between two rounds. One that never pauses takes a whole processor, and every job on its source reads what it
 /// writes. With `PEER_TEST_FULL_LOAD`, which `scripts/test --long` sets, there is no pause.
@@ -44,7 +44,7 @@ impl Traffic {
             while !is_over.load(Ordering::Relaxed) {
                 let insert = format!("INSERT INTO {base}.t (v) VALUES (RAND())");
                 source.query_drop(insert).await.expect("insert");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(DELAY).await;
             }
         });
         let (base, is_over, times) = (schema.base.clone(), stop.clone(), grown.clone());
@@ -60,7 +60,7 @@ impl Traffic {
                     seen = newest.flatten();
                     times.lock().await.push(Instant::now());
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(DELAY).await;
             }
         });
         Self {

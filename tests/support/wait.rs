@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::gtid_set::TransactionSet;
 use serde_json::Value;
 
 /// By so much longer everything may take than on a machine that does nothing else: several tests run at a time.
@@ -41,7 +41,9 @@ where
 }
 
 /// A job's status says that the target has `executed`: heard of it, and has caught up with what was heard of.
-pub fn has_applied(status: &Value, executed: &GtidSet) -> bool {
-    let read = status["position"]["read"].as_str().and_then(|text| GtidSet::parse(text).ok());
+pub fn has_applied(status: &Value, executed: &TransactionSet) -> bool {
+    let read = status["position"]["read"]
+        .as_str()
+        .and_then(|text| TransactionSet::parse(text).ok());
     status["caught_up"] == true && read.is_some_and(|read| executed.is_subset_of(&read))
 }

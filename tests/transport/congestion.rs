@@ -72,7 +72,7 @@ fn address(end: usize) -> SocketAddr {
 
 fn quic_configs(congestion: Congestion) -> (ClientConfig, ServerConfig) {
     let key = ClusterKey::generate().unwrap();
-    configs(&key, &NodeId("a".into()), congestion, Windows::of(64 << 20)).unwrap()
+    configs(&key, &NodeId("a".into()), congestion, Windows::new(64 << 20)).unwrap()
 }
 
 impl End {

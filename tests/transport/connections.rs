@@ -10,7 +10,7 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::NodeId;
 use peer::transport::endpoint::{Endpoint, EndpointConfig, IncomingStream, IncomingStreams};
 use peer::transport::error::TransportError;
-use peer::transport::hello::{Local, greet};
+use peer::transport::hello::{LocalIdentity, greet};
 use peer::transport::key::ClusterKey;
 use peer::transport::quic::{self, Windows};
 use peer::transport::stream::Stream;
@@ -158,8 +158,8 @@ async fn key_rotation_does_not_interrupt_a_stream() {
     let (b, mut b_incoming) = bind(config(&first, "b"));
     let (mut asking, mut answering) = pair(&a, &b, &mut b_incoming).await;
     for key in [&second, &third] {
-        a.take_up(key).expect("taken up");
-        b.take_up(key).expect("taken up");
+        a.reload_key(key).expect("taken up");
+        b.reload_key(key).expect("taken up");
         asking.send(&Request::Ping).await.expect("sent");
         assert_eq!(answering.stream.recv::<Request>().await.expect("received"), Request::Ping);
         let (c, _c_incoming) = bind(config(key, "c"));
@@ -380,7 +380,7 @@ async fn streams_end_and_reconnect_when_a_peer_restarts_on_its_port() {
     b.shutdown().await;
     assert!(b_incoming.recv().await.is_none(), "a peer that left takes no streams");
     let ended = soon(open.recv::<Response>()).await.expect_err("ended");
-    assert!(ended.is_loss(), "{ended:?}");
+    assert!(ended.is_connection_lost(), "{ended:?}");
     assert!(matches!(
         b.open(addr, StreamKind::Control).await,
         Err(TransportError::ShutDown)
@@ -462,7 +462,7 @@ async fn open_times_out_if_the_peer_goes_silent() {
     tokio::time::pause();
     let start = tokio::time::Instant::now();
     let error = a.open(relay.addr, StreamKind::Control).await.expect_err("silence");
-    assert!(error.is_loss(), "{error:?}");
+    assert!(error.is_connection_lost(), "{error:?}");
     assert!(start.elapsed() < OPEN_FAILS_WITHIN, "{:?}", start.elapsed());
 }
 
@@ -480,7 +480,7 @@ async fn restarted_peer_resets_its_old_streams_immediately() {
     // Any packet draws the reset; an acknowledgement may have done so before this one.
     let _ = former.send(&Request::Ping).await;
     let ended = soon(former.recv::<Response>()).await.expect_err("ended");
-    assert!(ended.is_loss(), "{ended:?}");
+    assert!(ended.is_connection_lost(), "{ended:?}");
     let (opened, accepted) = soon(async { tokio::join!(a.open(relay.addr, StreamKind::Control), back_incoming.recv()) }).await;
     opened.expect("opened again");
     accepted.expect("accepted");
@@ -544,7 +544,7 @@ async fn refused_connection_is_logged_once() {
 async fn corrupt_bytes_close_only_their_stream() {
     let key = new_key();
     let (b, mut b_incoming) = bind(config(&key, "b"));
-    let raw = quic::bind(&config(&key, "a"), Windows::of(64 << 20)).expect("bound");
+    let raw = quic::bind(&config(&key, "a"), Windows::new(64 << 20)).expect("bound");
     let connecting = raw.endpoint.connect_with(raw.client, b.local_addr(), "any").expect("valid");
     let connection = connecting.await.expect("connected");
     let hello = Hello {
@@ -599,9 +599,9 @@ async fn corrupt_bytes_close_only_their_stream() {
 async fn node_id_must_match_the_certificate() {
     let key = new_key();
     let (b, _b_incoming) = bind(config(&key, "b"));
-    let raw = quic::bind(&config(&key, "a"), Windows::of(64 << 20)).expect("bound");
+    let raw = quic::bind(&config(&key, "a"), Windows::new(64 << 20)).expect("bound");
     let connecting = raw.endpoint.connect_with(raw.client, b.local_addr(), "any").expect("valid");
-    let local = Local {
+    let local = LocalIdentity {
         revocations: Default::default(),
         node_id: NodeId("c".into()),
         cluster_name: "prod".into(),

@@ -12,7 +12,7 @@ use peer::core::ids::NodeId;
 use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
 use peer::core::job::status::{Durable, ErrorReport, SentTotals};
 use peer::core::row::change::{Change, Row};
-use peer::core::stream::gtid_set::{Gtid, GtidSet, SourceId};
+use peer::core::stream::gtid_set::{SourceId, TransactionId, TransactionSet};
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::BinlogPosition;
@@ -21,7 +21,7 @@ use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer::flow::error::FlowError;
 use peer::flow::sink::SinkFeedback;
 use peer::flow::sink::meter::SinkMeter;
-use peer::flow::sink::receiver::{self, Arrived, ReceiverArgs};
+use peer::flow::sink::receiver::{self, ReceivedItem, ReceiverArgs};
 use peer::flow::sink::window_budget::WindowBudget;
 use peer::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
 use peer::flow::source::sender::{self, Outgoing, SenderArgs};
@@ -62,7 +62,7 @@ impl Default for Options {
 struct Link {
     to_sender: ByteSender<Outgoing>,
     beats: watch::Sender<SourceHeartbeat>,
-    arrived: ByteReceiver<Arrived>,
+    arrived: ByteReceiver<ReceivedItem>,
     consumed: watch::Sender<u64>,
     meter: Arc<SinkMeter>,
     sent: watch::Receiver<SentTotals>,
@@ -100,7 +100,7 @@ async fn link(options: Options) -> Link {
     let send = SenderArgs {
         task: "link-test".into(),
         items,
-        heartbeat: LatestHeartbeat::new(beats_rx, watch::channel(GtidSet::default()).1),
+        heartbeat: LatestHeartbeat::new(beats_rx, watch::channel(TransactionSet::default()).1),
         frames: source.0,
         acks: source.1,
         link: LinkSpec {
@@ -164,7 +164,7 @@ impl Link {
     fn beat(&self, last: u64, source_now_us: u64) {
         self.beats.send_replace(SourceHeartbeat {
             doubt: None,
-            executed: GtidSet::parse(&format!("{UUID}:1-{last}")).expect("a set"),
+            executed: TransactionSet::parse(&format!("{UUID}:1-{last}")).expect("a set"),
             source_now_us,
         });
     }
@@ -184,7 +184,7 @@ fn txn(number: u64, row: Vec<u8>) -> Item {
     Item::Txn(TxnPart {
         acknowledged: None,
         details: None,
-        gtid: Gtid {
+        gtid: TransactionId {
             source: SourceId::Server {
                 uuid: [1; 16],
                 tag: String::new(),
@@ -394,8 +394,8 @@ async fn idle_link_sends_each_transaction_immediately() {
 async fn lag_is_zero_when_idle_and_grows_when_stuck() {
     let mut link = link(Options::default()).await;
     tokio::time::pause();
-    let set = |last: u64| GtidSet::parse(&format!("{UUID}:1-{last}")).expect("a set");
-    let applied = |meter: &SinkMeter, last| meter.empty(1, &set(last));
+    let set = |last: u64| TransactionSet::parse(&format!("{UUID}:1-{last}")).expect("a set");
+    let applied = |meter: &SinkMeter, last| meter.record_empty(1, &set(last));
     link.send(txn(1, Vec::new())).await;
     link.beat(1, 1_000_000);
     link.apply().await.expect("the transaction");
@@ -436,11 +436,11 @@ async fn p9_rate_limited_link_reports_lag_until_the_last_row() {
     for number in 1..=ROWS {
         link.send(txn(number, noise(number, 1_000))).await;
     }
-    let set = |last: u64| GtidSet::parse(&format!("{UUID}:1-{last}")).expect("a set");
+    let set = |last: u64| TransactionSet::parse(&format!("{UUID}:1-{last}")).expect("a set");
     let (begun, mut heard) = (Instant::now(), 0_u64);
     for number in 1..=ROWS {
         link.apply().await.expect("the transaction");
-        link.meter.empty(1, &set(number));
+        link.meter.record_empty(1, &set(number));
         let elapsed = begun.elapsed();
         link.beat(ROWS, (ROWS * 1_000_000) + elapsed.as_micros() as u64);
         if number < ROWS && link.meter.status().lag_ms.is_some() {
@@ -500,7 +500,7 @@ async fn error_report_arrives_after_preceding_data() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn source_learns_the_committed_position() {
     let mut link = link(Options::default()).await;
-    let set = GtidSet::parse(&format!("{UUID}:1-7")).expect("a set");
+    let set = TransactionSet::parse(&format!("{UUID}:1-7")).expect("a set");
     link.send(txn(7, Vec::new())).await;
     link.apply().await.expect("an item");
     link.meter.committed(peer::flow::sink::meter::Committed {

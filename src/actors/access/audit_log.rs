@@ -27,44 +27,44 @@ use crate::store::error::StoreError;
 const WAITING_MAX: usize = 256;
 /// How long a command waits for its audit entry to reach the disk. The command has already been executed by then, so a timeout
 /// only logs a warning.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rate limit for logging rejected unknown callers: the burst size, and the interval at which one more entry is allowed. The
 /// limit is meant to record every human mistake, but not every attempt of a client that retries for days. It allows 144 entries a
 /// day, so the 1,000 failures that the log keeps cover about a week.
-const REFUSALS_AT_ONCE: u32 = 30;
-const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
+const REFUSAL_BURST: u32 = 30;
+const REFUSAL_DELAY: Duration = Duration::from_secs(600);
 
 /// Repeats of the same request from another peer are logged only once in this interval.
-const REPETITION_PAUSE: Duration = Duration::from_secs(600);
-/// Maximum number of distinct peer requests logged per `REPETITION_PAUSE`. Further requests fall under the rate limit for unknown
+const REPETITION_DELAY: Duration = Duration::from_secs(600);
+/// Maximum number of distinct peer requests logged per `REPETITION_DELAY`. Further requests fall under the rate limit for unknown
 /// callers.
 const PEER_REQUESTS_MAX: usize = 4096;
 /// Rate limit for changes by a non-admin caller: the burst size, and the interval at which one more change is allowed. The limit
 /// stops a caller from hiding an audit entry by flooding the log with newer ones, because that would take days.
-const CHANGES_AT_ONCE: u32 = 2000;
-const CHANGE_PAUSE: Duration = Duration::from_secs(60);
+const CHANGE_BURST: u32 = 2000;
+const CHANGE_DELAY: Duration = Duration::from_secs(60);
 
 /// A handle to the audit log. Clones share the same log.
 #[derive(Clone)]
 pub struct AuditLog {
     store: AccessStore,
-    entries: mpsc::Sender<Waiting>,
+    entries: mpsc::Sender<PendingEntry>,
     seen: Arc<Mutex<AuditSeen>>,
-    refusals: Arc<Mutex<Allowance>>,
+    refusals: Arc<Mutex<RateLimiter>>,
     /// The rate limiter for each non-admin caller's changes, by caller name.
-    changes: Arc<Mutex<BTreeMap<String, Allowance>>>,
+    changes: Arc<Mutex<BTreeMap<String, RateLimiter>>>,
     /// The time at which each distinct request from another peer was last logged.
     peer_requests: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
-struct Waiting {
+struct PendingEntry {
     entry: AuditEntry,
     written: oneshot::Sender<()>,
 }
 
 pub struct AuditWriter {
     log: AuditLog,
-    waiting: mpsc::Receiver<Waiting>,
+    waiting: mpsc::Receiver<PendingEntry>,
 }
 
 impl AuditLog {
@@ -75,7 +75,7 @@ impl AuditLog {
             seen: Arc::new(Mutex::new(store.audit_seen()?)),
             store,
             entries,
-            refusals: Arc::new(Mutex::new(Allowance::of_refusals(Instant::now()))),
+            refusals: Arc::new(Mutex::new(RateLimiter::for_refusals(Instant::now()))),
             changes: Arc::default(),
             peer_requests: Arc::default(),
         };
@@ -86,10 +86,10 @@ impl AuditLog {
         Ok((log, writer))
     }
 
-    /// Writes an entry and waits until it is on disk. Set `is_stranger` if the entry is about a rejected unknown caller; such
+    /// Writes an entry and waits until it is on disk. Set `is_anonymous` if the entry is about a rejected unknown caller; such
     /// entries are rate-limited.
-    pub async fn write(&self, mut entry: AuditEntry, is_stranger: bool) {
-        if is_stranger {
+    pub async fn write(&self, mut entry: AuditEntry, is_anonymous: bool) {
+        if is_anonymous {
             let admitted = self
                 .refusals
                 .lock()
@@ -111,16 +111,16 @@ impl AuditLog {
         info!(who, from, command, arguments, job, reason, refused, "audit");
         let (written, is_written) = oneshot::channel();
         let write = async {
-            let sent = self.entries.send(Waiting { entry, written }).await;
+            let sent = self.entries.send(PendingEntry { entry, written }).await;
             sent.is_ok() && is_written.await.is_ok()
         };
-        if !matches!(timeout(WRITE_TIME_MAX, write).await, Ok(true)) {
+        if !matches!(timeout(WRITE_TIMEOUT, write).await, Ok(true)) {
             warn!("timed out writing a command to the audit log");
         }
     }
 
-    /// Logs a request from another peer, unless an identical request was logged within `REPETITION_PAUSE`.
-    pub async fn write_of_peer(&self, entry: AuditEntry) {
+    /// Logs a request from another peer, unless an identical request was logged within `REPETITION_DELAY`.
+    pub async fn log_peer_request(&self, entry: AuditEntry) {
         let request = format!(
             "{} {} {:?} {}",
             entry.from,
@@ -130,10 +130,10 @@ impl AuditLog {
         );
         let is_flood = {
             let mut recent = self.peer_requests.lock().unwrap_or_else(PoisonError::into_inner);
-            if recent.get(&request).is_some_and(|at| at.elapsed() < REPETITION_PAUSE) {
+            if recent.get(&request).is_some_and(|at| at.elapsed() < REPETITION_DELAY) {
                 return;
             }
-            recent.retain(|_, at| at.elapsed() < REPETITION_PAUSE);
+            recent.retain(|_, at| at.elapsed() < REPETITION_DELAY);
             recent.len() >= PEER_REQUESTS_MAX || recent.insert(request, Instant::now()).is_some()
         };
         self.write(
@@ -149,8 +149,8 @@ impl AuditLog {
     /// Counts a change against the caller's rate limit, and returns whether the change is allowed.
     pub fn admits_change(&self, caller: &Caller) -> bool {
         let (now, mut changes) = (Instant::now(), self.changes.lock().unwrap_or_else(PoisonError::into_inner));
-        let new = || Allowance::new(CHANGES_AT_ONCE, CHANGE_PAUSE, now);
-        caller.may(Role::Admin)
+        let new = || RateLimiter::new(CHANGE_BURST, CHANGE_DELAY, now);
+        caller.has_role(Role::Admin)
             || changes
                 .entry(caller.name().to_owned())
                 .or_insert_with(new)
@@ -179,7 +179,7 @@ impl AuditLog {
         }
         let newest: Vec<(NodeId, u64)> = records.iter().map(|record| (record.node.clone(), record.number)).collect();
         self.with_store(move |store| store.merge_audit(&records)).await?;
-        newest.into_iter().for_each(|(node, number)| self.has_now(node, number));
+        newest.into_iter().for_each(|(node, number)| self.mark_stored(node, number));
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl AuditLog {
     }
 
     /// Records that entry `number` of `node` is on disk.
-    fn has_now(&self, node: NodeId, number: u64) {
+    fn mark_stored(&self, node: NodeId, number: u64) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = seen.entry(node).or_default();
         *newest = number.max(*newest);
@@ -230,14 +230,16 @@ impl AuditWriter {
         }
     }
 
-    async fn write(&self, batch: &mut Vec<Waiting>) {
+    async fn write(&self, batch: &mut Vec<PendingEntry>) {
         let (entries, waiting): (Vec<_>, Vec<_>) = batch.drain(..).map(|one| (one.entry, one.written)).unzip();
         if entries.is_empty() {
             return;
         }
         match self.log.with_store(move |store| store.append_audit(&entries)).await {
             Ok(newest) => {
-                newest.into_iter().for_each(|(list, number)| self.log.has_now(list, number));
+                newest
+                    .into_iter()
+                    .for_each(|(list, number)| self.log.mark_stored(list, number));
                 // A send error only means that the caller has stopped waiting.
                 for written in waiting {
                     let _ = written.send(());
@@ -250,24 +252,24 @@ impl AuditWriter {
 
 /// A token bucket that limits the rate of audit entries.
 #[derive(Debug)]
-struct Allowance {
-    at_once: u32,
+struct RateLimiter {
+    burst: u32,
     pause: Duration,
     left: u32,
     refilled_at: Instant,
     left_out: u64,
 }
 
-impl Allowance {
-    fn of_refusals(now: Instant) -> Self {
-        Self::new(REFUSALS_AT_ONCE, REFUSAL_PAUSE, now)
+impl RateLimiter {
+    fn for_refusals(now: Instant) -> Self {
+        Self::new(REFUSAL_BURST, REFUSAL_DELAY, now)
     }
 
-    fn new(at_once: u32, pause: Duration, now: Instant) -> Self {
+    fn new(burst: u32, pause: Duration, now: Instant) -> Self {
         Self {
-            at_once,
+            burst,
             pause,
-            left: at_once,
+            left: burst,
             refilled_at: now,
             left_out: 0,
         }
@@ -276,11 +278,11 @@ impl Allowance {
     /// Takes a token for one entry. Returns the number of entries suppressed since the last admitted entry, or `None` if this
     /// entry is suppressed too.
     fn admit(&mut self, now: Instant) -> Option<u64> {
-        while self.left < self.at_once && now.duration_since(self.refilled_at) >= self.pause {
+        while self.left < self.burst && now.duration_since(self.refilled_at) >= self.pause {
             self.left += 1;
             self.refilled_at += self.pause;
         }
-        if self.left == self.at_once {
+        if self.left == self.burst {
             self.refilled_at = now;
         }
         if self.left == 0 {
@@ -297,22 +299,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loop_of_refused_commands_is_counted_and_not_written_each_time() {
+    fn repeated_refusals_are_rate_limited() {
         let mut now = Instant::now();
-        let mut refusals = Allowance::of_refusals(now);
+        let mut refusals = RateLimiter::for_refusals(now);
         let written = (0..1000).filter(|_| refusals.admit(now).is_some()).count();
         assert_eq!(written, 30);
-        now += REFUSAL_PAUSE;
+        now += REFUSAL_DELAY;
         assert_eq!(refusals.admit(now), Some(970));
         assert_eq!(refusals.admit(now), None);
-        now += REFUSAL_PAUSE * 100;
+        now += REFUSAL_DELAY * 100;
         assert_eq!((0..100).filter(|_| refusals.admit(now).is_some()).count(), 30);
     }
 
     #[test]
-    fn x8_an_operator_needs_days_to_push_an_entry_out_of_the_audit() {
+    fn flooding_cannot_evict_audit_entries_quickly() {
         let start = Instant::now();
-        let mut changes = Allowance::new(CHANGES_AT_ONCE, CHANGE_PAUSE, start);
+        let mut changes = RateLimiter::new(CHANGE_BURST, CHANGE_DELAY, start);
         let in_a_day = (0..86_400).filter(|second| changes.admit(start + Duration::from_secs(*second)).is_some());
         assert!(in_a_day.count() < 4000);
     }

@@ -30,7 +30,7 @@ use crate::wire::message::{Request, Response};
 /// Interval at which this peer compares its state hash with those of the other peers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one peer may take to answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A restarted peer rejects all tokens until it has synchronized with another peer, because a token may have been removed while
 /// it was down. After this timeout (an estimate), it accepts tokens anyway, so that an isolated peer can resume service.
 const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(15);
@@ -51,7 +51,7 @@ pub struct SharedAccess {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct ExchangeResult {
     /// Number of peers that are now in sync, including this peer.
     pub peers: usize,
     /// Names of the peers that did not respond, including peers that are down but have not left the cluster.
@@ -81,7 +81,7 @@ impl SharedAccess {
         let facts = self.me.membership().facts();
         let (mut published, mut turn) = (String::new(), 0_usize);
         while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
-            let root = self.root();
+            let root = self.root_hash();
             if root != published {
                 self.me.publish(&Fact::AccessRoot(root.clone()));
                 published.clone_from(&root);
@@ -105,7 +105,7 @@ impl SharedAccess {
     }
 
     /// Exchanges tokens and revocations with every peer that has neither left nor been revoked.
-    pub async fn exchange_with_all(&self) -> Reached {
+    pub async fn exchange_with_all(&self) -> ExchangeResult {
         let peers = self.me.membership().facts().borrow().clone();
         let roster = self.me.roster().borrow().clone();
         let revoked = self.revocations.list();
@@ -122,7 +122,7 @@ impl SharedAccess {
             .filter(|(_, is_done)| !is_done)
             .map(|(name, _)| name.clone())
             .collect();
-        Reached {
+        ExchangeResult {
             peers: 1 + answers.len() - silent.len(),
             silent,
         }
@@ -130,7 +130,7 @@ impl SharedAccess {
 
     pub async fn answer(&self, theirs: TokenTable, seen: &AuditSeen) -> Response {
         let answered = async {
-            self.take_up(theirs).await;
+            self.merge_tokens(theirs).await;
             self.audit.after(seen.clone(), RECORD_BYTES_MAX).await
         };
         match answered.await {
@@ -146,7 +146,7 @@ impl SharedAccess {
 
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.
     pub async fn answer_revocations(&self, theirs: RevocationList) -> Response {
-        self.take_up_revocations(theirs).await;
+        self.merge_revocations(theirs).await;
         Response::RevocationsShared {
             list: Json::new(self.revocations.list()),
         }
@@ -163,15 +163,15 @@ impl SharedAccess {
         let mine = self.revocations.list();
         let has_none = mine.is_empty();
         let question = Request::ShareRevocations { list: Json::new(mine) };
-        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint().ask(address, &question)).await;
+        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
         let Ok(Ok(Response::RevocationsShared { list })) = asked else {
             return has_none;
         };
-        self.take_up_revocations(list.into_inner()).await;
+        self.merge_revocations(list.into_inner()).await;
         true
     }
 
-    async fn take_up_revocations(&self, theirs: RevocationList) {
+    async fn merge_revocations(&self, theirs: RevocationList) {
         if let Err(error) = self.revocations.merge(theirs).await {
             warn!(%error, "revocations from another peer are in effect, but could not be written to disk");
         }
@@ -182,11 +182,11 @@ impl SharedAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
         };
-        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint().ask(address, &question)).await;
+        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
         let Ok(Ok(Response::AccessShared { tokens, records })) = asked else {
             return false;
         };
-        self.take_up(tokens.into_inner()).await;
+        self.merge_tokens(tokens.into_inner()).await;
         self.outdated_until.send_replace(None);
         // To prevent forgery, accept a live peer's audit entries only from that peer itself. Entries relayed by another peer are
         // accepted only if their author is down or unknown.
@@ -205,7 +205,7 @@ impl SharedAccess {
         true
     }
 
-    async fn take_up(&self, theirs: TokenTable) {
+    async fn merge_tokens(&self, theirs: TokenTable) {
         let now = self.me.wall_ms() / 1000;
         if let Err(error) = self.tokens.change(|mine| Ok(mine.merge(theirs, now))).await {
             warn!(%error, "cannot store tokens from another peer");
@@ -213,10 +213,10 @@ impl SharedAccess {
     }
 
     /// Returns the hash of this peer's tokens, revocations and audit log positions.
-    fn root(&self) -> String {
+    fn root_hash(&self) -> String {
         let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
         let revoked = serde_json::to_string(&self.revocations.list()).expect("a map with text keys serializes");
-        let all = format!("{}{seen}{revoked}", self.tokens.table().root());
+        let all = format!("{}{seen}{revoked}", self.tokens.table().root_hash());
         hex256(all.as_bytes())[..16].to_owned()
     }
 }

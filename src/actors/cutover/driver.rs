@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::actors::cutover::preparation::{SINK_TIME_MAX, ServerPair, compare};
-use crate::actors::cutover::readiness::{failback_of, listed, streaming};
+use crate::actors::cutover::preparation::{SINK_TIMEOUT, ServerPair, compare};
+use crate::actors::cutover::readiness::{failback_of, format_objects, streaming_status};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerOrder};
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, obstacle};
+use crate::core::cutover::server_order::{ObjectKind, ServerCommand, ServerReply};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
@@ -24,13 +24,13 @@ use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::SinkStatus;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// Interval at which the sink's status is polled. It is short because applications may be blocked from writing during the wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Delay before a failed step is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The cut-over blocks writes only once the replication lag is at most this value. Applications cannot write until the target has
 /// caught up, so a larger lag would mean a longer outage.
 const LAG_MS_MAX: u64 = 1000;
@@ -40,7 +40,7 @@ const HELD_COMPARISON_MAX: Duration = Duration::from_secs(1);
 /// With `--wait-for-quiet`, the source counts as quiet once no row of the job's tables has changed for this long.
 const QUIET: Duration = Duration::from_secs(2);
 /// How long `--exec-before` may take.
-const HOOK_TIME_MAX: Duration = Duration::from_secs(300);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) async fn drive(peer: PeerHandle, job: JobName, state: Cutover) {
     let Some(spec) = state.spec.clone().filter(|spec| spec.name == job) else {
@@ -60,7 +60,7 @@ pub(super) async fn drive(peer: PeerHandle, job: JobName, state: Cutover) {
         driver.note(format!("Peer {} is continuing the switch.", peer.name())).await;
     }
     while step != CutoverStep::End {
-        let outcome = match driver.perform_in_time(&step).await {
+        let outcome = match driver.perform_with_timeout(&step).await {
             Ok(outcome) => outcome,
             Err(fault) if step.is_abortable() => {
                 driver.failure = Some(fault);
@@ -68,7 +68,7 @@ pub(super) async fn drive(peer: PeerHandle, job: JobName, state: Cutover) {
             }
             Err(fault) => {
                 driver.report_wait(fault).await;
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 StepOutcome::Failed
             }
         };
@@ -87,7 +87,7 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    async fn perform_in_time(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
+    async fn perform_with_timeout(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
         let (peer, job, number, timeout_ms) = (self.peer, &self.spec.name, self.state.number, self.state.options.timeout_ms);
         let left = Duration::from_millis(timeout_ms.saturating_sub(self.held_ms()));
         let late = match self.state.options.wait_for_quiet {
@@ -104,7 +104,7 @@ impl Driver<'_> {
         };
         tokio::select! {
             biased;
-            () = await_register(peer, job, CutoverAbort(number)), if step.is_abortable() => Err(obstacle(job,
+            () = await_register(peer, job, CutoverAbort(number)), if step.is_abortable() => Err(switch_refused(job,
                 "an operator aborted the switch", "", "run the switch again when you are ready")),
             () = sleep(left), if step.is_timed() => Err(late),
             outcome = Box::pin(self.perform(step)) => outcome,
@@ -112,7 +112,7 @@ impl Driver<'_> {
     }
 
     async fn perform(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
-        let of_source = |answer: ServerAnswer| StepOutcome::Source(answer.is_committed, answer.executed);
+        let of_source = |answer: ServerReply| StepOutcome::Source(answer.is_committed, answer.executed);
         let terms = self.state.terms();
         if matches!(step, CutoverStep::Retire | CutoverStep::StartFailback | CutoverStep::Open) {
             self.expect_drained_target().await?;
@@ -121,21 +121,21 @@ impl Driver<'_> {
             CutoverStep::Prepare => self.prepare().await?,
             CutoverStep::AwaitHook => {
                 let proceeds = await_register(self.peer, &self.spec.name, CutoverProceed(self.state.number));
-                timeout(HOOK_TIME_MAX, proceeds)
+                timeout(HOOK_TIMEOUT, proceeds)
                     .await
                     .map_err(|_| self.fault("--exec-before did not finish", "a hook that succeeds"))?;
             }
-            CutoverStep::Hold => return self.hold().await.map(of_source),
+            CutoverStep::Hold => return self.block_writes().await.map(of_source),
             CutoverStep::Drain(executed) => self.drain(executed).await?,
             CutoverStep::Commit(drained) => {
                 self.state.drained = Some(drained.clone()).filter(|_| terms.holds_writes);
                 return self
-                    .order_source(&ServerOrder::Commit(terms, drained.clone()))
+                    .send_to_source(&ServerCommand::Commit(terms, drained.clone()))
                     .await
                     .map(of_source);
             }
             CutoverStep::Conclude => {
-                let answer = self.ask_source(&ServerOrder::Abort(terms)).await?;
+                let answer = self.query_source(&ServerCommand::Abort(terms)).await?;
                 if answer.is_committed.is_none() {
                     return Err(self.fault(
                         "another switch is blocking writes on the source",
@@ -150,7 +150,7 @@ impl Driver<'_> {
             CutoverStep::DrainLate => self.drain_late().await?,
             CutoverStep::Retire => self.retire().await?,
             CutoverStep::StartFailback => self.start_failback().await?,
-            CutoverStep::Open => drop(self.servers.target.ask(&ServerOrder::Open(terms)).await?),
+            CutoverStep::Open => drop(self.servers.target.ask(&ServerCommand::Open(terms)).await?),
             CutoverStep::AwaitFailback => self.await_failback().await,
             CutoverStep::Enter(phase) => self.enter(*phase).await,
             CutoverStep::End => {}
@@ -161,8 +161,8 @@ impl Driver<'_> {
     async fn prepare(&mut self) -> Result<(), Fault> {
         // Create the schema objects before comparing the data, which may take hours. That way, the cut-over fails early if the
         // target rejects an object.
-        let (left, carried) = self.servers.carry_all(self.state.missing.clone()).await;
-        let created = listed(
+        let (left, carried) = self.servers.copy_objects(self.state.missing.clone()).await;
+        let created = format_objects(
             self.state
                 .missing
                 .iter()
@@ -178,10 +178,10 @@ impl Driver<'_> {
         self.compare("").await?;
         self.is_comparison_quick = began.elapsed() < HELD_COMPARISON_MAX && !self.state.options.no_verify;
         for server in [&mut self.servers.source, &mut self.servers.target] {
-            server.ask(&ServerOrder::Prepare(self.state.terms())).await?;
+            server.ask(&ServerCommand::Prepare(self.state.terms())).await?;
         }
         let is_near = |sink: &SinkStatus| sink.reason.is_none() && sink.lag_ms.is_some_and(|lag| lag <= LAG_MS_MAX);
-        timeout(SINK_TIME_MAX, self.await_sink(&self.spec.name, is_near))
+        timeout(SINK_TIMEOUT, self.await_sink(&self.spec.name, is_near))
             .await
             .map_err(|_| self.fault("the job's lag stays above one second", "a job that is up to date"))??;
         self.expect_server(Task::Source, &self.state.source).await.map(drop)
@@ -189,7 +189,7 @@ impl Driver<'_> {
 
     /// Checks that the server has not failed over since the readiness check. For the target, also checks that it has not become
     /// writable, as it may after a restart. Returns the server's executed transactions.
-    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<GtidSet, Fault> {
+    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<TransactionSet, Fault> {
         let found = RemoteServer::new(self.peer, self.spec, task).inspect().await?;
         let is_open = found.is_writable && self.state.was_target_read_only || !found.is_offline && self.state.uses_offline_mode;
         if task == Task::Sink && is_open {
@@ -198,7 +198,7 @@ impl Driver<'_> {
                  changed while the target was writable",
                 self.spec.name
             );
-            return Err(obstacle(
+            return Err(switch_refused(
                 &self.spec.name,
                 "the target has become writable, possibly after a restart",
                 "a target that rejects application writes until the switch opens it",
@@ -208,7 +208,11 @@ impl Driver<'_> {
         match found.address == *expected {
             true => Ok(found.executed),
             false => Err(self.fault(
-                &format!("{} has taken over from {}", shown(&found.address), shown(expected)),
+                &format!(
+                    "{} has taken over from {}",
+                    format_address(&found.address),
+                    format_address(expected)
+                ),
                 "the same servers that the switch checked when it started",
             )),
         }
@@ -229,11 +233,11 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn hold(&mut self) -> Result<ServerAnswer, Fault> {
-        self.order_source(&ServerOrder::Hold(self.state.terms()))
+    async fn block_writes(&mut self) -> Result<ServerReply, Fault> {
+        self.send_to_source(&ServerCommand::Hold(self.state.terms()))
             .await
             .map_err(|fault| match fault.code {
-                ErrorCode::LockConflict => obstacle(
+                ErrorCode::LockConflict => switch_refused(
                     &self.spec.name,
                     "writes could not be held within one second",
                     "no long-running writes or LOCK TABLES on the source",
@@ -243,13 +247,14 @@ impl Driver<'_> {
             })
     }
 
-    async fn drain(&mut self, executed: &GtidSet) -> Result<(), Fault> {
+    async fn drain(&mut self, executed: &TransactionSet) -> Result<(), Fault> {
         if self.state.options.wait_for_quiet {
             self.note("Waiting until applications stop writing to the job's tables.".to_owned())
                 .await;
             self.await_quiet().await?;
         } else {
-            self.note(format!("Writes are held on {}.", shown(&self.state.source))).await;
+            self.note(format!("Writes are held on {}.", format_address(&self.state.source)))
+                .await;
             // Stop waiting if only a prepared XA transaction is outstanding, because it cannot be committed while the source is
             // read-only.
             let sink = self
@@ -275,7 +280,7 @@ impl Driver<'_> {
                 }
             }
         }
-        self.servers.carry_counters().await?;
+        self.servers.copy_counters().await?;
         // Check that the source is still the primary. A failover tool may have promoted a replica when the source became
         // read-only.
         let primary = RemoteServer::new(self.peer, self.spec, Task::Source).inspect().await;
@@ -283,7 +288,11 @@ impl Driver<'_> {
             .ok()
             .filter(|found| found.is_writable && found.address != self.state.source)
         {
-            let found = format!("{} has taken over from {}", shown(&other.address), shown(&self.state.source));
+            let found = format!(
+                "{} has taken over from {}",
+                format_address(&other.address),
+                format_address(&self.state.source)
+            );
             return Err(self.fault(&found, "the same servers that the switch checked when it started"));
         }
         let executed = self.expect_server(Task::Sink, &self.state.target).await?;
@@ -295,14 +304,14 @@ impl Driver<'_> {
     /// Returns a position that proves what the target has applied. This is the target's GTID set or, if GTIDs are not used, the
     /// job's position as stored on the target. The target's own binlog file position is no proof, because it keeps advancing even
     /// after the target has lost transactions.
-    async fn target_evidence(&mut self, executed: GtidSet) -> Result<GtidSet, Fault> {
+    async fn target_evidence(&mut self, executed: TransactionSet) -> Result<TransactionSet, Fault> {
         if executed.form().is_some_and(|form| form != PositionForm::File) {
             return Ok(executed);
         }
         Ok(self
             .servers
             .target
-            .ask(&ServerOrder::ReadProgress(self.job_id()))
+            .ask(&ServerCommand::ReadProgress(self.job_id()))
             .await?
             .executed)
     }
@@ -328,7 +337,7 @@ impl Driver<'_> {
              writable again and run `peer purge {}`",
             self.spec.name
         );
-        Err(obstacle(
+        Err(switch_refused(
             &self.spec.name,
             format!("the target no longer has {missing}"),
             "a target that has the source's last writes",
@@ -343,7 +352,7 @@ impl Driver<'_> {
         loop {
             let asked_at = Instant::now();
             let source = self
-                .order_source(&ServerOrder::FindWriters(self.state.schemas.clone()))
+                .send_to_source(&ServerCommand::FindWriters(self.state.schemas.clone()))
                 .await?;
             let sink = self
                 .await_sink(&self.spec.name, |sink| has_applied(sink, &source.executed))
@@ -388,7 +397,7 @@ impl Driver<'_> {
                     "check `peer status {job}` and get the job running again. Alternatively, run `peer stop {job}` to make the \
                      target writable without the missing writes"
                 );
-                return Err(obstacle(
+                return Err(switch_refused(
                     job,
                     "the target is missing the source's last writes, and the job is paused or has failed",
                     "",
@@ -396,7 +405,7 @@ impl Driver<'_> {
                 ));
             }
             let fix = "compare the two servers, and copy the missing changes to the target";
-            self.failure = Some(obstacle(
+            self.failure = Some(switch_refused(
                 &self.spec.name,
                 "the switch is complete, but the job ended before applying the source's last writes",
                 "",
@@ -422,13 +431,13 @@ impl Driver<'_> {
         {
             self.change(
                 job,
-                JobTableChange::Retire(format!("switched to {}", shown(&self.state.target))),
+                JobTableChange::Retire(format!("switched to {}", format_address(&self.state.target))),
             )
             .await?;
         }
         self.servers
             .target
-            .ask(&ServerOrder::Retire(self.job_id(), self.state.instance.clone()))
+            .ask(&ServerCommand::Retire(self.job_id(), self.state.instance.clone()))
             .await?;
         let triggers = Vec::from_iter(
             self.state
@@ -438,10 +447,11 @@ impl Driver<'_> {
                 .cloned(),
         );
         for trigger in &triggers {
-            self.servers.carry(trigger, false).await?;
+            self.servers.copy_object(trigger, false).await?;
         }
         if !triggers.is_empty() {
-            self.note(format!("Created on the target: {}.", listed(&triggers))).await;
+            self.note(format!("Created on the target: {}.", format_objects(&triggers)))
+                .await;
         }
         Ok(())
     }
@@ -455,7 +465,7 @@ impl Driver<'_> {
         let start = self
             .servers
             .target
-            .ask(&ServerOrder::MarkStart(self.state.terms()))
+            .ask(&ServerCommand::MarkStart(self.state.terms()))
             .await?
             .executed;
         match known {
@@ -495,7 +505,7 @@ impl Driver<'_> {
             .is_some_and(|back| back.instance == self.state.failback_instance());
         let streams = is_submitted
             && matches!(
-                timeout(SINK_TIME_MAX, self.await_sink(&back, |sink| sink.reason.is_none())).await,
+                timeout(SINK_TIMEOUT, self.await_sink(&back, |sink| sink.reason.is_none())).await,
                 Ok(Ok(_))
             );
         if !self.state.options.no_failback && !streams {
@@ -503,7 +513,7 @@ impl Driver<'_> {
                 "the switch is complete, but the failback job is not streaming",
                 "replication from the new source to the old source",
             );
-            self.failure = Some(obstacle(
+            self.failure = Some(switch_refused(
                 &self.spec.name,
                 found,
                 expected,
@@ -515,8 +525,8 @@ impl Driver<'_> {
     /// Enters `phase`. Returns only once the phase is on disk and has been pushed to the other peers.
     async fn enter(&mut self, phase: CutoverPhase) {
         let (source, target, back) = (
-            shown(&self.state.source),
-            shown(&self.state.target),
+            format_address(&self.state.source),
+            format_address(&self.state.target),
             failback_name(&self.spec.name),
         );
         let step = match phase {
@@ -544,7 +554,7 @@ impl Driver<'_> {
                 format!("Decided: {source} {state}.")
             }
             CutoverPhase::Opened => {
-                let events = Some(listed(&self.state.events)).filter(|events| !events.is_empty());
+                let events = Some(format_objects(&self.state.events)).filter(|events| !events.is_empty());
                 self.state
                     .steps
                     .extend(events.map(|events| format!("Disabled on the source and enabled on the target: {events}.")));
@@ -589,7 +599,7 @@ impl Driver<'_> {
             }
         };
         while current().is_some_and(|record| record.holds.is_empty()) {
-            if let Some(sink) = streaming(self.peer, job).await.filter(&is_wanted) {
+            if let Some(sink) = streaming_status(self.peer, job).await.filter(&is_wanted) {
                 return Ok(sink);
             }
             sleep(POLL_INTERVAL).await;
@@ -599,7 +609,7 @@ impl Driver<'_> {
 
     /// Sends a request to the source, and returns the response with the position in the form that the job uses (GTID set or file
     /// position).
-    async fn ask_source(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
+    async fn query_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
         let mut answer = self.servers.source.ask(order).await?;
         if self.state.has_file_position {
             if answer.log_end.is_empty() {
@@ -614,10 +624,10 @@ impl Driver<'_> {
     }
 
     /// Retries a request until the source responds. The caller must apply a timeout.
-    async fn order_source(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
+    async fn send_to_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
         loop {
-            match self.ask_source(order).await {
-                Err(fault) if is_transient(&fault) => sleep(RETRY_PAUSE).await,
+            match self.query_source(order).await {
+                Err(fault) if is_transient(&fault) => sleep(RETRY_DELAY).await,
                 answer => return answer,
             }
         }
@@ -637,7 +647,7 @@ impl Driver<'_> {
     }
 
     fn fault(&self, found: &str, expected: &str) -> Fault {
-        obstacle(
+        switch_refused(
             &self.spec.name,
             found,
             expected,
@@ -669,14 +679,14 @@ impl Driver<'_> {
             if self.change(&self.spec.name, change).await.is_ok() {
                 return;
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     async fn change(&self, job: &JobName, change: JobTableChange) -> Result<(), Fault> {
         let changed = self.peer.jobs().change(job, change).await;
         let refused = |error| {
-            obstacle(
+            switch_refused(
                 &self.spec.name,
                 format!("job {job}: {error}"),
                 "a successful update of the job table",
@@ -688,8 +698,8 @@ impl Driver<'_> {
     }
 }
 
-fn has_applied(sink: &SinkStatus, wanted: &GtidSet) -> bool {
-    GtidSet::parse(&sink.applied).is_ok_and(|applied| wanted.is_subset_of(&applied))
+fn has_applied(sink: &SinkStatus, wanted: &TransactionSet) -> bool {
+    TransactionSet::parse(&sink.applied).is_ok_and(|applied| wanted.is_subset_of(&applied))
 }
 
 /// Waits until register `R` in the job's record equals `value`.
@@ -705,6 +715,6 @@ async fn await_register<R: Register + PartialEq>(peer: &PeerHandle, job: &JobNam
     }
 }
 
-fn shown((host, port): &(String, u16)) -> String {
+fn format_address((host, port): &(String, u16)) -> String {
     format!("{host}:{port}")
 }

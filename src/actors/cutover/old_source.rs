@@ -17,7 +17,7 @@ use crate::mysql::cutover::closed_source;
 use crate::mysql::source::binlog::reader::ReaderOptions;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) fn is_watched_here(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
     is_closed(peer, record, cutover) && source_peer(record, &peer.view()).as_ref() == Some(peer.node())
@@ -50,7 +50,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
                 .await
                 .is_err()
             {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     };
@@ -60,7 +60,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
         }
     };
     let writing = async {
-        let mut reader = ReaderOptions::of_job(
+        let mut reader = ReaderOptions::for_job(
             peer.me().cluster_id(),
             &record.job_id(),
             1,
@@ -72,7 +72,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
                 Ok(breach) => return publish(breach).await,
                 Err(error) => debug!(job = %record.name, %error, "cannot monitor the old source"),
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     };
     tokio::join!(reopening, writing);

@@ -8,17 +8,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::RemoteServer;
-use crate::core::cutover::server_order::{ObjectKind, ServerObject, ServerOrder};
-use crate::core::cutover::state::{Cutover, obstacle};
+use crate::core::cutover::server_order::{ObjectKind, ServerCommand, ServerObject};
+use crate::core::cutover::state::{Cutover, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::redactable;
-use crate::core::verify::report::{VerifyOrder, VerifyReport};
+use crate::core::verify::report::{VerifyReport, VerifyRequest};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a job to have a running sink. It is longer than another peer needs to take over the job.
-pub(super) const SINK_TIME_MAX: Duration = Duration::from_secs(60);
+pub(super) const SINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The source and the target of a cut-over, as the readiness check found them.
 pub(super) struct ServerPair<'a> {
@@ -41,12 +41,17 @@ impl<'a> ServerPair<'a> {
     /// Creates the objects on the target. For a trigger, it only tests that the target would accept it. Objects can depend on
     /// each other, so failed objects are retried until a round creates nothing new. Returns the objects that could not be
     /// created, and the first error.
-    pub(super) async fn carry_all(&mut self, mut left: Vec<ServerObject>) -> (Vec<ServerObject>, Result<(), Fault>) {
+    pub(super) async fn copy_objects(&mut self, mut left: Vec<ServerObject>) -> (Vec<ServerObject>, Result<(), Fault>) {
         while !left.is_empty() {
             let mut failed = Vec::new();
             for object in &left {
                 let is_trial = object.kind == ObjectKind::Trigger;
-                failed.extend(self.carry(object, is_trial).await.err().map(|fault| (object.clone(), fault)));
+                failed.extend(
+                    self.copy_object(object, is_trial)
+                        .await
+                        .err()
+                        .map(|fault| (object.clone(), fault)),
+                );
             }
             if failed.len() == left.len() {
                 return (left, Err(failed.swap_remove(0).1));
@@ -56,26 +61,26 @@ impl<'a> ServerPair<'a> {
         (left, Ok(()))
     }
 
-    pub(super) async fn carry(&mut self, object: &ServerObject, is_trial: bool) -> Result<(), Fault> {
+    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<(), Fault> {
         let carried = async {
             let order = match object.kind {
                 ObjectKind::User => {
                     let shown = self
                         .source
-                        .ask(&ServerOrder::ShowAccount(object.clone(), self.schemas.clone()))
+                        .ask(&ServerCommand::ShowAccount(object.clone(), self.schemas.clone()))
                         .await?;
-                    shown.account.map(ServerOrder::CreateAccount)
+                    shown.account.map(ServerCommand::CreateAccount)
                 }
                 _ => {
-                    let shown = self.source.ask(&ServerOrder::Show(object.clone())).await?;
+                    let shown = self.source.ask(&ServerCommand::Show(object.clone())).await?;
                     shown.definition.map(if is_trial {
-                        ServerOrder::TryTrigger
+                        ServerCommand::TryTrigger
                     } else {
-                        ServerOrder::Create
+                        ServerCommand::Create
                     })
                 }
             };
-            self.target.ask(&order.unwrap_or(ServerOrder::Inspect)).await.map(drop)
+            self.target.ask(&order.unwrap_or(ServerCommand::Inspect)).await.map(drop)
         };
         carried.await.map_err(|fault| {
             let fix = match fault.code {
@@ -97,7 +102,7 @@ impl<'a> ServerPair<'a> {
                 account, also create its grants"
                     .into(),
             };
-            obstacle(
+            switch_refused(
                 &self.spec.name,
                 redactable!("{object}: {}", fault.found),
                 "an object that the target accepts",
@@ -108,9 +113,9 @@ impl<'a> ServerPair<'a> {
 
     /// Raises the target's `AUTO_INCREMENT` counters to the source's values, so that the target does not reuse the ids of deleted
     /// or rolled-back rows.
-    pub(super) async fn carry_counters(&mut self) -> Result<(), Fault> {
-        let order = ServerOrder::ReadCounters(self.schemas.clone());
-        let wanted = self.spec.scope().wanted();
+    pub(super) async fn copy_counters(&mut self) -> Result<(), Fault> {
+        let order = ServerCommand::ReadCounters(self.schemas.clone());
+        let wanted = self.spec.scope().selector();
         let source = self.source.ask(&order).await?.counters.into_iter();
         let source = Vec::from_iter(source.filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next))));
         let mut schemas = Vec::from_iter(source.iter().map(|(table, _)| table.schema.clone()));
@@ -118,14 +123,14 @@ impl<'a> ServerPair<'a> {
         if schemas.is_empty() {
             return Ok(());
         }
-        let target = BTreeMap::from_iter(self.target.ask(&ServerOrder::ReadCounters(schemas)).await?.counters);
+        let target = BTreeMap::from_iter(self.target.ask(&ServerCommand::ReadCounters(schemas)).await?.counters);
         let lower = Vec::from_iter(
             source
                 .into_iter()
                 .filter(|(table, next)| target.get(table).is_some_and(|found| found < next)),
         );
         if !lower.is_empty() {
-            self.target.ask(&ServerOrder::RaiseCounters(lower)).await?;
+            self.target.ask(&ServerCommand::RaiseCounters(lower)).await?;
         }
         Ok(())
     }
@@ -138,11 +143,11 @@ pub(super) async fn compare(
     number: u32,
     definitions_only: bool,
 ) -> Result<VerifyReport, Fault> {
-    let whole = VerifyOrder {
+    let whole = VerifyRequest {
         one_of: 1,
         cutover: Some(number),
         definitions_only,
-        ..VerifyOrder::default()
+        ..VerifyRequest::default()
     };
     let (job, mut order, mut seen_at) = (&spec.name, Some(whole.clone()), Instant::now());
     let report = loop {
@@ -151,7 +156,7 @@ pub(super) async fn compare(
             Ok(Some(report)) if report.order != whole => order = Some(whole.clone()),
             Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,
             Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
-            Err(fault) if seen_at.elapsed() > SINK_TIME_MAX => return Err(fault),
+            Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
             _ => order = Some(whole.clone()),
         }
         sleep(POLL_INTERVAL).await;
@@ -172,7 +177,12 @@ pub(super) async fn compare(
                 "run `peer verify {job} --show` for details. Correct table definitions on the target, and repair rows with \
                  `--repair apply`"
             );
-            Err(obstacle(job, found, "identical tables on the source and the target", fix))
+            Err(switch_refused(
+                job,
+                found,
+                "identical tables on the source and the target",
+                fix,
+            ))
         }
     }
 }

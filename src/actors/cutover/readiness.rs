@@ -6,19 +6,19 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::requests::table_plan::job_tables;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::cutover::failback::{failback, failback_name, is_reversible};
-use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerObject, ServerOrder, Survey};
-use crate::core::cutover::state::{Cutover, CutoverOptions, obstacle};
+use crate::core::cutover::server_order::{Inventory, ObjectKind, ServerCommand, ServerObject, ServerReply};
+use crate::core::cutover::state::{Cutover, CutoverOptions, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
-use crate::core::printable::some_of;
+use crate::core::printable::abbreviated_list;
 use crate::core::scope::selection::choose_one;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries::with_primaries;
 
@@ -56,7 +56,7 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
 }
 
 /// Returns the status of a job's sink, or `None` unless the sink has copied all tables and is streaming.
-pub(super) async fn streaming(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
+pub(super) async fn streaming_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
     let owner = peer.jobs().view().get(job)?.claim.as_ref()?.owner.clone();
     let sink = peer.reports().ask(job, &owner).await?.sink?;
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
@@ -76,8 +76,8 @@ pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) 
 }
 
 /// Formats the first few objects as a list for use in a message.
-pub(super) fn listed<'a>(objects: impl IntoIterator<Item = &'a ServerObject>) -> String {
-    some_of(&Vec::from_iter(objects.into_iter().map(ToString::to_string)))
+pub(super) fn format_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObject>) -> String {
+    abbreviated_list(&Vec::from_iter(objects.into_iter().map(ToString::to_string)))
 }
 
 struct Readiness<'a> {
@@ -90,12 +90,13 @@ struct Readiness<'a> {
 impl Readiness<'_> {
     fn refuse(&mut self, found: &str, expected: &str, fix: &str) {
         let job = &self.spec.name;
-        self.faults.push(obstacle(job, found, expected, fix.replace("JOB", &job.0)));
+        self.faults
+            .push(switch_refused(job, found, expected, fix.replace("JOB", &job.0)));
     }
 
     async fn check_job(&mut self) {
         let options = self.cutover.options.clone();
-        let sink = streaming(self.peer, &self.spec.name).await;
+        let sink = streaming_status(self.peer, &self.spec.name).await;
         if let Some(prepared) = sink
             .as_ref()
             .and_then(|sink| sink.prepared.as_ref())
@@ -107,7 +108,7 @@ impl Readiness<'_> {
                 "end the transaction with XA COMMIT or XA ROLLBACK",
             );
         }
-        let applied = sink.as_ref().and_then(|sink| GtidSet::parse(&sink.applied).ok());
+        let applied = sink.as_ref().and_then(|sink| TransactionSet::parse(&sink.applied).ok());
         self.cutover.has_file_position = applied.and_then(|applied| applied.form()) == Some(PositionForm::File);
         if sink.is_none() {
             self.refuse(
@@ -146,19 +147,20 @@ impl Readiness<'_> {
         }
         self.cutover.schemas = Vec::from_iter(schemas);
         let targets = BTreeSet::from_iter(tables.iter().map(|table| table.target.schema.clone()));
-        let survey = |task, schemas| async move { RemoteServer::new(peer, spec, task).ask(&ServerOrder::Survey(schemas)).await };
+        let survey =
+            |task, schemas| async move { RemoteServer::new(peer, spec, task).ask(&ServerCommand::Survey(schemas)).await };
         match tokio::join!(
             survey(Task::Source, self.cutover.schemas.clone()),
             survey(Task::Sink, Vec::from_iter(targets))
         ) {
             (Ok(source), Ok(target)) => {
                 self.check_flavors(&source.survey, &target.survey);
-                self.check_rights(&source, &target);
+                self.check_privileges(&source, &target);
                 self.check_writers(&source, &target);
                 self.check_objects(&source, &target, &tables);
                 self.check_tables(&source.survey, &target.survey, &tables);
                 self.check_fences(&source, &target);
-                self.keep_hosts(&source, &target);
+                self.restore_hosts(&source, &target);
                 self.show_accounts().await;
                 self.cutover.was_source_writable = source.is_writable;
                 self.cutover.was_target_read_only = !target.is_writable;
@@ -168,7 +170,7 @@ impl Readiness<'_> {
         }
     }
 
-    fn check_flavors(&mut self, source: &Survey, target: &Survey) {
+    fn check_flavors(&mut self, source: &Inventory, target: &Inventory) {
         let options = self.cutover.options.clone();
         let limited = source.limited_flavor.as_ref().or(target.limited_flavor.as_ref());
         if let Some(flavor) = limited.filter(|_| !options.wait_for_quiet || options.objects) {
@@ -189,7 +191,7 @@ impl Readiness<'_> {
         }
     }
 
-    fn check_rights(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+    fn check_privileges(&mut self, source: &ServerReply, target: &ServerReply) {
         let options = self.cutover.options.clone();
         for (side, server, is_held) in [("source", source, !options.wait_for_quiet), ("target", target, false)] {
             let needs = [
@@ -212,7 +214,7 @@ impl Readiness<'_> {
     }
 
     /// Checks for other writers that could change either server during or after the switch.
-    fn check_writers(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+    fn check_writers(&mut self, source: &ServerReply, target: &ServerReply) {
         if source.survey.is_replica {
             self.refuse(
                 "the source is a running replica, and read_only does not stop replicated writes",
@@ -242,7 +244,7 @@ impl Readiness<'_> {
             let jobs = if others.is_empty() {
                 String::new()
             } else {
-                format!(" These jobs also use that server: {}.", some_of(&others))
+                format!(" These jobs also use that server: {}.", abbreviated_list(&others))
             };
             steps.push(format!(
                 "Note: the whole source server becomes read-only, with all its schemas.{jobs}"
@@ -252,7 +254,7 @@ impl Readiness<'_> {
 
     /// Rejects the switch if an account, routine or event could still write to a server that the switch relies on being read-only
     /// (docs/guides/cutover.md#writes-that-bypass-read_only).
-    fn check_fences(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+    fn check_fences(&mut self, source: &ServerReply, target: &ServerReply) {
         let options = self.cutover.options.clone();
         if options.wait_for_quiet {
             return self.cutover.steps.push(
@@ -295,7 +297,7 @@ impl Readiness<'_> {
             unfenced.into_iter().partition(|object| object.kind == ObjectKind::Event);
         if !events.is_empty() {
             self.refuse(
-                &format!("{} can write despite read_only", listed(&events)),
+                &format!("{} can write despite read_only", format_objects(&events)),
                 "no event whose definer has SUPER or CONNECTION_ADMIN",
                 "disable the event with ALTER EVENT, or move it with --objects",
             );
@@ -310,7 +312,7 @@ impl Readiness<'_> {
             let fix = "run SET PERSIST offline_mode = ON on the target, so that the switch also puts the source in offline_mode. \
                 Alternatively, change these objects to use SQL SECURITY INVOKER or an unprivileged definer";
             self.refuse(
-                &format!("any account can bypass read_only by using {}", listed(&routines)),
+                &format!("any account can bypass read_only by using {}", format_objects(&routines)),
                 "definers that have neither SUPER nor CONNECTION_ADMIN",
                 fix,
             );
@@ -322,7 +324,7 @@ impl Readiness<'_> {
             if !survey.connected.is_empty() {
                 let found = format!(
                     "read_only does not stop {}, connected to the {side}",
-                    some_of(&survey.connected)
+                    abbreviated_list(&survey.connected)
                 );
                 self.refuse(
                     &found,
@@ -333,7 +335,7 @@ impl Readiness<'_> {
             }
         }
         if has_failback && !source.survey.privileged.is_empty() {
-            let accounts = some_of(&source.survey.privileged);
+            let accounts = abbreviated_list(&source.survey.privileged);
             self.cutover.steps.push(format!(
                 "Note: {accounts} can still write despite read_only. A write to the old source raises an alert."
             ));
@@ -341,12 +343,12 @@ impl Readiness<'_> {
     }
 
     /// Checks that the target has all tables of the job's schemas, because the applications need them after the switch.
-    fn check_tables(&mut self, source: &Survey, target: &Survey, tables: &[Own]) {
+    fn check_tables(&mut self, source: &Inventory, target: &Inventory, tables: &[JobTableInfo]) {
         let own = BTreeSet::from_iter(tables.iter().map(|own| &own.source));
         let others = source.tables.iter().filter(|table| !own.contains(table));
         let (stale, missing): (Vec<_>, Vec<_>) = others
             .partition(|table| target.tables.contains(table) || self.cutover.options.wait_for_quiet || !is_reversible(self.spec));
-        let names = |tables: Vec<&TableName>| some_of(&Vec::from_iter(tables.iter().map(ToString::to_string)));
+        let names = |tables: Vec<&TableName>| abbreviated_list(&Vec::from_iter(tables.iter().map(ToString::to_string)));
         if !stale.is_empty() {
             self.cutover
                 .steps
@@ -365,7 +367,7 @@ impl Readiness<'_> {
 
     /// When switching back, recovers the `hosts` list (primary and standbys) of the server that is now the target. A job stores
     /// only one address for its target, so the list comes from the retired job that had this server as its source.
-    fn keep_hosts(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+    fn restore_hosts(&mut self, source: &ServerReply, target: &ServerReply) {
         let earlier = self
             .peer
             .jobs()
@@ -394,13 +396,13 @@ impl Readiness<'_> {
         let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
         for account in self.cutover.missing.iter().filter(|object| object.kind == ObjectKind::User) {
             match source
-                .ask(&ServerOrder::ShowAccount(account.clone(), self.cutover.schemas.clone()))
+                .ask(&ServerCommand::ShowAccount(account.clone(), self.cutover.schemas.clone()))
                 .await
             {
                 Ok(answer) => self.cutover.steps.extend(
                     answer
                         .account
-                        .map(|shown| format!("The {account} gets only these privileges: {}.", shown.rights())),
+                        .map(|shown| format!("The {account} gets only these privileges: {}.", shown.describe_privileges())),
                 ),
                 Err(fault) => return self.faults.push(fault),
             }
@@ -409,7 +411,7 @@ impl Readiness<'_> {
 
     /// Rejects the switch if it conflicts with another job that reads or writes the source. Returns the names of all jobs that do
     /// so, with a placeholder for each job that the caller may not see.
-    fn check_other_jobs(&mut self, source: &ServerAnswer, target: &ServerAnswer) -> Vec<String> {
+    fn check_other_jobs(&mut self, source: &ServerReply, target: &ServerReply) -> Vec<String> {
         let is_at = |database: &DatabaseSpec, (host, port): &(String, u16)| {
             database.host.eq_ignore_ascii_case(host) && database.port == *port
         };
@@ -422,7 +424,7 @@ impl Readiness<'_> {
                 continue;
             };
             let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));
-            let writes = |server: &ServerAnswer| is_at(other.database(Task::Sink), &server.address);
+            let writes = |server: &ServerReply| is_at(other.database(Task::Sink), &server.address);
             if other.source.start == StartPoint::SnapshotOnly || !(reads_source || writes(source)) {
                 continue;
             }
@@ -451,7 +453,7 @@ impl Readiness<'_> {
         names
     }
 
-    fn check_objects(&mut self, source: &ServerAnswer, target: &ServerAnswer, tables: &[Own]) {
+    fn check_objects(&mut self, source: &ServerReply, target: &ServerReply, tables: &[JobTableInfo]) {
         let (source, target) = (&source.survey, &target.survey);
         // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
         // schema.
@@ -490,7 +492,7 @@ impl Readiness<'_> {
                 .filter(|_| target.sees_all)
                 .map(|object| format!("The target is missing {object}{carried}.")),
         );
-        let writing = listed(
+        let writing = format_objects(
             missing
                 .iter()
                 .filter(|object| object.kind == ObjectKind::Trigger)
@@ -498,7 +500,7 @@ impl Readiness<'_> {
         );
         if self.cutover.options.objects {
             self.check_plugins(&missing, source, target);
-            self.check_object_rights(&missing, &events, source, target);
+            self.check_object_privileges(&missing, &events, source, target);
             (self.cutover.missing, self.cutover.events) = (missing, events);
         } else if !self.cutover.options.no_failback && !writing.is_empty() {
             self.refuse(
@@ -511,7 +513,13 @@ impl Readiness<'_> {
 
     /// Checks the privileges for moving triggers and events in advance. The move happens after the decision to switch, and at
     /// that point a missing privilege would leave both servers closed to writes.
-    fn check_object_rights(&mut self, missing: &[ServerObject], events: &[ServerObject], source: &Survey, target: &Survey) {
+    fn check_object_privileges(
+        &mut self,
+        missing: &[ServerObject],
+        events: &[ServerObject],
+        source: &Inventory,
+        target: &Inventory,
+    ) {
         let (accounts, programs): (Vec<_>, Vec<_>) = missing.iter().partition(|object| object.kind == ObjectKind::User);
         let mut changed_on_source = events
             .iter()
@@ -543,13 +551,13 @@ impl Readiness<'_> {
 
     /// Checks that the target has the authentication plugins of the accounts to copy. If the target runs a newer MySQL version,
     /// the plugin that it lacks is usually `mysql_native_password`.
-    fn check_plugins(&mut self, missing: &[ServerObject], source: &Survey, target: &Survey) {
+    fn check_plugins(&mut self, missing: &[ServerObject], source: &Inventory, target: &Inventory) {
         for (plugin, accounts) in source
             .plugins
             .iter()
             .filter(|(plugin, _)| !target.plugins.contains_key(*plugin))
         {
-            let accounts = listed(accounts.iter().filter(|account| missing.contains(account)));
+            let accounts = format_objects(accounts.iter().filter(|account| missing.contains(account)));
             if !accounts.is_empty() {
                 self.refuse(
                     &format!("the target does not have the plugin {plugin}, used by {accounts}"),

@@ -32,7 +32,7 @@ pub enum BackgroundWrite {
 }
 
 #[derive(Debug, Default)]
-struct OfJob {
+struct PendingWrites {
     claim: Option<Box<Claim>>,
     moves: Vec<Move>,
     failure: Option<BackgroundWrite>,
@@ -40,7 +40,7 @@ struct OfJob {
 
 /// The pending background writes, by job. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct BackgroundWrites(Arc<Mutex<BTreeMap<JobName, OfJob>>>);
+pub(crate) struct BackgroundWrites(Arc<Mutex<BTreeMap<JobName, PendingWrites>>>);
 
 impl BackgroundWrites {
     /// Adds a write. A claim replaces the job's pending claim if it is newer, and a failure replaces the pending failure.
@@ -58,7 +58,7 @@ impl BackgroundWrites {
     }
 
     /// Requeues a write that failed, unless a newer write of the same kind has been added since.
-    pub(crate) fn put_back(&self, job: JobName, write: BackgroundWrite) {
+    pub(crate) fn requeue(&self, job: JobName, write: BackgroundWrite) {
         let has_failure = self.lock().get(&job).is_some_and(|of_job| of_job.failure.is_some());
         if !(has_failure && matches!(write, BackgroundWrite::Failed { .. })) {
             self.add(job, write);
@@ -68,7 +68,7 @@ impl BackgroundWrites {
     /// Removes and returns all pending writes. For each job, the claim comes first and the failure last.
     pub(crate) fn take(&self) -> Vec<(JobName, BackgroundWrite)> {
         let all = std::mem::take(&mut *self.lock());
-        let in_order = |(job, of_job): (JobName, OfJob)| {
+        let in_order = |(job, of_job): (JobName, PendingWrites)| {
             let claim = of_job.claim.map(BackgroundWrite::Claim).into_iter();
             let moves = of_job.moves.into_iter().map(|made| BackgroundWrite::Moved(Box::new(made)));
             let all = claim.chain(moves).chain(of_job.failure);
@@ -81,7 +81,7 @@ impl BackgroundWrites {
         self.lock().is_empty()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobName, OfJob>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobName, PendingWrites>> {
         // A poisoned lock is safe to use, because a panic cannot leave an entry partially updated.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_job_the_newest_claim_and_the_last_failure_are_kept() {
+    fn keeps_newest_claim_and_failure_per_job() {
         let writes = BackgroundWrites::default();
         for epoch in 1..1000 {
             writes.add(job("a"), claim(epoch, false));
@@ -141,25 +141,25 @@ mod tests {
     }
 
     #[test]
-    fn every_move_is_kept_as_long_as_the_record_keeps_it() {
+    fn keeps_moves_up_to_record_limit() {
         let writes = BackgroundWrites::default();
         for at_ms in 0..100 {
             writes.add(job("a"), moved(at_ms));
         }
-        writes.put_back(job("a"), moved(99));
+        writes.requeue(job("a"), moved(99));
         let taken = writes.take();
         assert_eq!((taken.len(), &taken[0]), (MOVES_MAX, &(job("a"), moved(99))));
     }
 
     #[test]
-    fn what_is_put_back_does_not_replace_what_came_meanwhile() {
+    fn requeue_does_not_overwrite_newer_write() {
         let writes = BackgroundWrites::default();
         writes.add(job("a"), failed("second"));
-        writes.put_back(job("a"), failed("first"));
+        writes.requeue(job("a"), failed("first"));
         writes.add(job("a"), claim(2, false));
-        writes.put_back(job("a"), claim(1, true));
+        writes.requeue(job("a"), claim(1, true));
         assert_eq!(writes.take(), [(job("a"), claim(2, false)), (job("a"), failed("second"))]);
-        writes.put_back(job("a"), failed("third"));
+        writes.requeue(job("a"), failed("third"));
         assert_eq!(writes.take(), [(job("a"), failed("third"))]);
     }
 }

@@ -28,7 +28,7 @@ const NAMES_MAX: usize = 64;
 const PUSHES_MAX: usize = 4;
 /// Timeout for one push, so that a slow peer does not delay later pushes to all other peers. The slow peer gets the changes from
 /// the table exchange within seconds. The value is an estimate: twice the time that a submit command waits for its push.
-const PUSH_TIME_MAX: Duration = Duration::from_secs(2);
+const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct ChangedJob {
     pub name: JobName,
@@ -65,7 +65,7 @@ async fn push(me: &PeerContext, table: &watch::Receiver<Arc<TableView>>, jobs: V
     let names: BTreeSet<&JobName> = jobs.iter().map(|job| &job.name).collect();
     let records: Vec<Vec<u8>> = names.into_iter().filter_map(|name| view.record_bytes(name)).collect();
     let addresses = me.membership().live_addresses();
-    let pushed = timeout(PUSH_TIME_MAX, table_sync::push(me.endpoint(), &addresses, &records)).await;
+    let pushed = timeout(PUSH_TIMEOUT, table_sync::push(me.endpoint(), &addresses, &records)).await;
     let Ok(failed) = pushed else {
         // It is unknown which peers received the push, so send no reply. Waiting callers then assume that only this peer has the
         // change.

@@ -74,11 +74,11 @@ impl TableView {
     }
 
     pub fn alert_policy(&self) -> AlertPolicy {
-        AlertPolicy::of(self.records().map(AsRef::as_ref))
+        AlertPolicy::new(self.records().map(AsRef::as_ref))
     }
 
     /// Returns the digest of the whole table. Identical tables have the same digest in every build of the program.
-    pub fn root(&self) -> &str {
+    pub fn root_hash(&self) -> &str {
         self.root.get_or_init(|| table_hash(self.hashes()))
     }
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn new_and_changed_records_are_distinguished_from_the_others() {
+    fn lists_only_new_and_changed_records() {
         let older = TableView::new([record("a", 0), record("c", 0), record("d", 0)]);
         let mut newer = older.clone();
         newer.insert(record("b", 0));
@@ -140,13 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn the_root_follows_every_change() {
+    fn root_hash_tracks_every_change() {
         let older = TableView::new([record("a", 0)]);
-        let before = older.root().to_owned();
+        let before = older.root_hash().to_owned();
         let mut newer = older.clone();
         newer.insert(record("a", 1));
-        assert_ne!(newer.root(), before);
-        assert_eq!(older.root(), before);
-        assert_eq!(newer.root(), TableView::new([record("a", 1)]).root());
+        assert_ne!(newer.root_hash(), before);
+        assert_eq!(older.root_hash(), before);
+        assert_eq!(newer.root_hash(), TableView::new([record("a", 1)]).root_hash());
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrites};
 use crate::actors::job_table::broadcast::ChangedJob;
 use crate::actors::job_table::snapshot::TableView;
-use crate::actors::job_table::writer::{Changed, JobTableChange, JobTableError, JobTableOrder, JobTableWriter};
+use crate::actors::job_table::writer::{ChangeResult, JobTableChange, JobTableError, JobTableRequest, JobTableWriter};
 use crate::actors::ports::Clock;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
@@ -33,16 +33,16 @@ use crate::store::database::Store;
 /// Capacity of the writer's queue. When it is full, operators' commands fail with a request to retry. Background writes
 /// (`BackgroundWrites`) bypass the queue. The limit also bounds memory, because a request from another peer contains no more
 /// records than one table exchange transfers.
-const ORDERS_MAX: usize = 256;
+const QUEUED_REQUESTS_MAX: usize = 256;
 /// Capacity of the queue of changed jobs to push to other peers. If it is full, the table exchange delivers the changes within
 /// seconds.
 const CHANGED_MAX: usize = 1024;
 /// How long a durable change may take before the caller is asked to try again.
-const CHANGE_TIME_MAX: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a command waits for other peers to accept a record. Slower peers get the record from the table exchange.
-const BROADCAST_TIME_MAX: Duration = Duration::from_secs(1);
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for persisting the records of one table exchange. After a timeout, the exchange is repeated.
-const MERGE_TIME_MAX: Duration = Duration::from_secs(10);
+const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `close` retries while the queue is full. Each queued request takes about a millisecond.
 const CLOSE_RETRY: Duration = Duration::from_millis(10);
 
@@ -60,7 +60,7 @@ pub struct JobTableArgs {
 #[derive(Clone)]
 pub struct JobTable {
     view: watch::Receiver<Arc<TableView>>,
-    orders: SyncSender<JobTableOrder>,
+    requests: SyncSender<JobTableRequest>,
     background: BackgroundWrites,
     /// A weak sender, so that the broadcast task stops with the writer even if readers still hold the table.
     changed: mpsc::WeakSender<ChangedJob>,
@@ -76,11 +76,11 @@ impl JobTable {
     pub fn start(args: JobTableArgs) -> io::Result<(Self, mpsc::Receiver<ChangedJob>)> {
         let (view, seen) = watch::channel(Arc::new(TableView::new(args.records)));
         group_primaries::publish(seen.borrow().groups());
-        let (orders, queue) = sync_channel(ORDERS_MAX);
+        let (requests, queue) = sync_channel(QUEUED_REQUESTS_MAX);
         let (changed, to_push) = mpsc::channel(CHANGED_MAX);
         let table = Self {
             view: seen,
-            orders,
+            requests,
             background: BackgroundWrites::default(),
             changed: changed.downgrade(),
             author: args.name,
@@ -119,17 +119,17 @@ impl JobTable {
     ///
     /// # Errors
     /// The change is not allowed, the disk write failed, or the write timed out.
-    pub async fn change(&self, name: &JobName, change: JobTableChange) -> Changed {
+    pub async fn change(&self, name: &JobName, change: JobTableChange) -> ChangeResult {
         let (reply, changed) = oneshot::channel();
-        let order = JobTableOrder::Change {
+        let order = JobTableRequest::Change {
             name: name.clone(),
             change,
             author: self.author.clone(),
             at: self.clock.wall_text(),
             reply,
         };
-        self.orders.try_send(order).map_err(|_| JobTableError::Busy)?;
-        match timeout(CHANGE_TIME_MAX, changed).await {
+        self.requests.try_send(order).map_err(|_| JobTableError::Busy)?;
+        match timeout(CHANGE_TIMEOUT, changed).await {
             Ok(Ok(changed)) => changed,
             _ => Err(JobTableError::Busy),
         }
@@ -139,8 +139,8 @@ impl JobTable {
     /// full.
     pub(crate) async fn merge_records(&self, records: Vec<JobRecord>) -> Option<bool> {
         let (reply, merged) = oneshot::channel();
-        self.orders.try_send(JobTableOrder::Merge { records, reply }).ok()?;
-        Some(matches!(timeout(MERGE_TIME_MAX, merged).await, Ok(Ok(()))))
+        self.requests.try_send(JobTableRequest::Merge { records, reply }).ok()?;
+        Some(matches!(timeout(MERGE_TIMEOUT, merged).await, Ok(Ok(()))))
     }
 
     /// Writes a register and pushes it to every live peer. Returns the number of peers that have it, including this peer.
@@ -156,7 +156,7 @@ impl JobTable {
     pub fn write_in_background(&self, name: &JobName, write: BackgroundWrite) {
         self.background.add(name.clone(), write);
         // Wake the writer. A full queue is harmless, because the writer checks for background writes before each batch.
-        let _ = self.orders.try_send(JobTableOrder::WriteBackground);
+        let _ = self.requests.try_send(JobTableRequest::WriteBackground);
     }
 
     /// Pushes a changed job to every live peer. Returns the number of peers that have it, including this peer.
@@ -171,14 +171,14 @@ impl JobTable {
             count.await.ok()
         };
         // Peers that do not respond in time are not counted. They get the record from the table exchange.
-        timeout(BROADCAST_TIME_MAX, pushed).await.ok().flatten().unwrap_or(1)
+        timeout(BROADCAST_TIMEOUT, pushed).await.ok().flatten().unwrap_or(1)
     }
 
     /// Stops the writer once all earlier changes are on disk. The table remains readable.
     pub async fn close(&self) {
         let (reply, closed) = oneshot::channel();
-        let mut order = JobTableOrder::Close(reply);
-        while let Err(TrySendError::Full(refused)) = self.orders.try_send(order) {
+        let mut order = JobTableRequest::Close(reply);
+        while let Err(TrySendError::Full(refused)) = self.requests.try_send(order) {
             order = refused;
             sleep(CLOSE_RETRY).await;
         }
@@ -197,7 +197,7 @@ impl JobTable {
 /// the sending peer keeps its copy.
 impl SharedJobTable for JobTable {
     fn root_hash(&self) -> String {
-        self.view().root().to_owned()
+        self.view().root_hash().to_owned()
     }
 
     fn hashes(&self) -> Vec<(JobName, String)> {
@@ -244,7 +244,7 @@ mod tests {
 
     fn failed(record: &JobRecord) -> BackgroundWrite {
         let error = ErrorReport::fatal(ErrorCode::Unsuitable, "no such table", "");
-        let run = RunId::of(record).expect("a spec in force");
+        let run = RunId::new(record).expect("a spec in force");
         BackgroundWrite::Failed {
             reason: "no such table".into(),
             cause: Box::new(Cause::new(run, 1, 0, &error)),
@@ -275,15 +275,15 @@ mod tests {
     }
 
     #[test]
-    fn claims_and_failures_are_written_though_the_queue_before_the_disk_is_full() {
+    fn background_writes_bypass_full_queue() {
         let folder = tempfile::tempdir().expect("a folder");
-        let jobs = ORDERS_MAX * 2;
+        let jobs = QUEUED_REQUESTS_MAX * 2;
         let (view, seen) = watch::channel(Arc::new(TableView::new((0..jobs).map(record))));
-        let (orders, queue) = sync_channel(ORDERS_MAX);
+        let (requests, queue) = sync_channel(QUEUED_REQUESTS_MAX);
         let (changed, _to_push) = mpsc::channel(1);
         let table = JobTable {
             view: seen.clone(),
-            orders,
+            requests,
             background: BackgroundWrites::default(),
             changed: changed.downgrade(),
             author: "me".into(),
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_table_has_everything_on_disk_and_takes_nothing_more() {
+    async fn close_flushes_and_rejects_further_changes() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
         let (table, mut to_push) = JobTable::start(JobTableArgs {

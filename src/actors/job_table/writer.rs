@@ -25,14 +25,14 @@ use crate::core::ids::ClusterId;
 use crate::core::ids::{JobInstanceId, JobName};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::merge::merge;
-use crate::core::job::operations::{self as operations, Actor, OperationError, Written};
+use crate::core::job::operations::{self as operations, Actor, OperationError, WriteResult};
 use crate::core::job::record::{Claim, HoldKind, JobRecord};
 use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::setting::Setting;
 use crate::core::job::spec::{ChosenPeer, Task};
 use crate::core::mirror::mirror;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries;
 use crate::store::database::Store;
@@ -77,7 +77,7 @@ pub enum JobTableChange {
     /// Increments the restart counter and removes the `failed` hold.
     Restart,
     /// Requests that one source transaction be skipped, with the reason.
-    Skip(Gtid, String),
+    Skip(TransactionId, String),
     /// Purges the job, which ends its current incarnation.
     Purge,
     /// Restores a record from a snapshot, unless a record with that name already exists.
@@ -99,9 +99,9 @@ pub enum JobTableError {
 }
 
 /// The result of a change: the current record, and whether the change modified it.
-pub(crate) type Changed = Result<(Arc<JobRecord>, bool), JobTableError>;
+pub(crate) type ChangeResult = Result<(Arc<JobRecord>, bool), JobTableError>;
 
-pub(crate) enum JobTableOrder {
+pub(crate) enum JobTableRequest {
     /// A change to one job. The reply is sent once the change is durable.
     Change {
         name: JobName,
@@ -110,7 +110,7 @@ pub(crate) enum JobTableOrder {
         author: String,
         /// Wall-clock time of the change in RFC 3339 UTC, for display only.
         at: String,
-        reply: oneshot::Sender<Changed>,
+        reply: oneshot::Sender<ChangeResult>,
     },
     /// Merges records received from another peer.
     Merge {
@@ -126,7 +126,7 @@ pub(crate) enum JobTableOrder {
 
 /// Maximum number of requests in one disk write. A write takes a few milliseconds regardless of its size, so batching saves time.
 /// However, each additional request delays the reply to the first by about a millisecond.
-const ORDERS_AT_ONCE: usize = 64;
+const REQUESTS_PER_BATCH: usize = 64;
 
 pub(crate) struct JobTableWriter {
     /// The id that identifies this peer in the version identifiers ("dots") of its changes.
@@ -149,13 +149,13 @@ struct Batch {
 }
 
 /// The reply to one request, sent once its batch is on disk.
-enum Answer {
-    Change(oneshot::Sender<Changed>, Changed),
+enum Reply {
+    Change(oneshot::Sender<ChangeResult>, ChangeResult),
     Merge(oneshot::Sender<()>),
     Close(oneshot::Sender<()>),
 }
 
-impl Answer {
+impl Reply {
     // Send errors are ignored: a caller that stopped waiting does not affect the outcome of the write.
     fn send(self, written: &Result<(), StoreError>) {
         match (self, written) {
@@ -169,17 +169,17 @@ impl Answer {
 
 impl JobTableWriter {
     /// Processes requests until `Close` arrives or the queue is closed.
-    pub(crate) fn run(self, orders: &Receiver<JobTableOrder>) {
+    pub(crate) fn run(self, requests: &Receiver<JobTableRequest>) {
         let mut is_open = true;
-        while is_open && let Some(first) = self.next(orders) {
+        while is_open && let Some(first) = self.next(requests) {
             let mut batch = vec![first];
-            batch.extend(orders.try_iter().take(ORDERS_AT_ONCE - 1));
-            is_open = !batch.iter().any(|order| matches!(order, JobTableOrder::Close(_)));
-            self.write_together(batch);
+            batch.extend(requests.try_iter().take(REQUESTS_PER_BATCH - 1));
+            is_open = !batch.iter().any(|order| matches!(order, JobTableRequest::Close(_)));
+            self.write_batch(batch);
         }
     }
 
-    fn write_together(&self, orders: Vec<JobTableOrder>) {
+    fn write_batch(&self, requests: Vec<JobTableRequest>) {
         let mut batch = Batch {
             view: self.view.borrow().clone(),
             changed: BTreeSet::new(),
@@ -189,9 +189,9 @@ impl JobTableWriter {
         // queued, so this order cannot miss a write.
         let background = self.background.take();
         self.write_background(&background, &mut batch);
-        let answers: Vec<Answer> = orders
+        let answers: Vec<Reply> = requests
             .into_iter()
-            .filter_map(|order| self.carry_out(order, &mut batch))
+            .filter_map(|order| self.execute(order, &mut batch))
             .collect();
         let written = self.write(&batch);
         match &written {
@@ -211,7 +211,7 @@ impl JobTableWriter {
         background
             .into_iter()
             .filter(|_| written.is_err())
-            .for_each(|(name, write)| self.background.put_back(name, write));
+            .for_each(|(name, write)| self.background.requeue(name, write));
         for answer in answers {
             answer.send(&written);
         }
@@ -224,12 +224,12 @@ impl JobTableWriter {
 
     /// Waits for the next request, or returns `None` if the queue is closed. If background writes are pending and no request
     /// arrives within `RETRY`, returns a request to retry those writes.
-    fn next(&self, orders: &Receiver<JobTableOrder>) -> Option<JobTableOrder> {
+    fn next(&self, requests: &Receiver<JobTableRequest>) -> Option<JobTableRequest> {
         if self.background.is_empty() {
-            return orders.recv().ok();
+            return requests.recv().ok();
         }
-        match orders.recv_timeout(RETRY) {
-            Err(RecvTimeoutError::Timeout) => Some(JobTableOrder::WriteBackground),
+        match requests.recv_timeout(RETRY) {
+            Err(RecvTimeoutError::Timeout) => Some(JobTableRequest::WriteBackground),
             order => order.ok(),
         }
     }
@@ -266,9 +266,9 @@ impl JobTableWriter {
         self.store.put_jobs(&rows)
     }
 
-    fn carry_out(&self, order: JobTableOrder, batch: &mut Batch) -> Option<Answer> {
+    fn execute(&self, order: JobTableRequest, batch: &mut Batch) -> Option<Reply> {
         match order {
-            JobTableOrder::Change {
+            JobTableRequest::Change {
                 name,
                 change,
                 author,
@@ -276,18 +276,18 @@ impl JobTableWriter {
                 reply,
             } => {
                 let changed = self.change(&name, change, author, at, batch);
-                Some(Answer::Change(reply, changed))
+                Some(Reply::Change(reply, changed))
             }
-            JobTableOrder::Merge { records, reply } => {
+            JobTableRequest::Merge { records, reply } => {
                 batch.merge(records);
-                Some(Answer::Merge(reply))
+                Some(Reply::Merge(reply))
             }
-            JobTableOrder::WriteBackground => None,
-            JobTableOrder::Close(reply) => Some(Answer::Close(reply)),
+            JobTableRequest::WriteBackground => None,
+            JobTableRequest::Close(reply) => Some(Reply::Close(reply)),
         }
     }
 
-    fn change(&self, name: &JobName, change: JobTableChange, author: String, at: String, batch: &mut Batch) -> Changed {
+    fn change(&self, name: &JobName, change: JobTableChange, author: String, at: String, batch: &mut Batch) -> ChangeResult {
         let old = batch.view.get(name).cloned();
         let new = self.apply(old.as_deref(), name, change, author, at)?;
         let Some(new) = new.filter(|new| old.as_deref() != Some(new)) else {
@@ -307,7 +307,7 @@ impl JobTableWriter {
         let known = || old.ok_or(OperationError::Absent);
         match change {
             JobTableChange::Claim(claim) => return Ok(Some(operations::claim(known()?, *claim))),
-            JobTableChange::Moved(made) => return Ok(Some(operations::moved(known()?, *made))),
+            JobTableChange::Moved(made) => return Ok(Some(operations::record_move(known()?, *made))),
             JobTableChange::Register(write) => return Ok(Some(write.apply(name, old).ok_or(OperationError::Absent)?)),
             JobTableChange::IfHolds(seen, _) if seen != known()?.holds_digest() => {
                 return Err(OperationError::HoldsChanged.into());
@@ -334,15 +334,15 @@ impl JobTableWriter {
             JobTableChange::Set(settings) => operations::set(known()?, &settings, &mut actor)?,
             JobTableChange::Revert(version) => operations::revert(known()?, version, &mut actor)?,
             JobTableChange::Resync(tables) => operations::resync(known()?, &tables, &mut actor)?,
-            JobTableChange::Hold(kind, reason) => Written::Changed(operations::hold(known()?, kind, &reason, &mut actor)?),
-            JobTableChange::Retire(reason) => Written::Changed(operations::retire(known()?, &reason, &mut actor)?),
+            JobTableChange::Hold(kind, reason) => WriteResult::Changed(operations::hold(known()?, kind, &reason, &mut actor)?),
+            JobTableChange::Retire(reason) => WriteResult::Changed(operations::retire(known()?, &reason, &mut actor)?),
             JobTableChange::Fail(reason, cause) => operations::fail(known()?, reason, *cause, &mut actor)?,
             JobTableChange::Prefer(task, chosen) => operations::prefer(known()?, task, chosen, &mut actor)?,
-            JobTableChange::Release => Written::Changed(operations::release(known()?, &mut actor)?),
-            JobTableChange::Restart => Written::Changed(operations::restart(known()?, &mut actor)?),
+            JobTableChange::Release => WriteResult::Changed(operations::release(known()?, &mut actor)?),
+            JobTableChange::Restart => WriteResult::Changed(operations::restart(known()?, &mut actor)?),
             JobTableChange::Skip(gtid, reason) => operations::skip(known()?, &gtid, &reason, &mut actor)?,
-            JobTableChange::Purge => Written::Changed(operations::purge(&Cutover::abandon_stuck(known()?), &mut actor)?),
-            JobTableChange::Hide => Written::Changed(operations::hide(known()?, &mut actor)?),
+            JobTableChange::Purge => WriteResult::Changed(operations::purge(&Cutover::abandon_stuck(known()?), &mut actor)?),
+            JobTableChange::Hide => WriteResult::Changed(operations::hide(known()?, &mut actor)?),
             JobTableChange::Mirror(original, cluster, instance) => {
                 return Ok(mirror(&original, cluster, old, instance, &mut actor));
             }
@@ -352,8 +352,8 @@ impl JobTableWriter {
             }
         };
         Ok(match written {
-            Written::Unchanged => None,
-            Written::Changed(record) => Some(record),
+            WriteResult::Unchanged => None,
+            WriteResult::Changed(record) => Some(record),
         })
     }
 }
@@ -406,9 +406,9 @@ mod tests {
     use crate::core::alert::rule::AlertRule;
     use crate::core::alert::subject::AlertSubject;
 
-    fn order(name: &str, change: JobTableChange) -> (JobTableOrder, oneshot::Receiver<Changed>) {
+    fn order(name: &str, change: JobTableChange) -> (JobTableRequest, oneshot::Receiver<ChangeResult>) {
         let (reply, answer) = oneshot::channel();
-        let order = JobTableOrder::Change {
+        let order = JobTableRequest::Change {
             name: JobName(name.into()),
             change,
             author: "me".into(),
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_wait_together_are_written_together_and_answered_one_by_one() {
+    fn queued_changes_share_one_write() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = Arc::new(Store::open(folder.path(), || NodeId("me".into())).expect("opens"));
         let (view, mut shown) = watch::channel(Arc::new(TableView::default()));
@@ -447,9 +447,9 @@ mod tests {
         asked.push(order("job-3", JobTableChange::Hold(HoldKind::Stop, String::new())));
         asked.push(order("job-3", submit("job-3")));
         asked.push(order("nobody", JobTableChange::Release));
-        let (orders, answers): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
+        let (requests, answers): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
         let (sender, queue) = sync_channel(64);
-        orders
+        requests
             .into_iter()
             .for_each(|order| sender.try_send(order).expect("there is room"));
         drop(sender);
@@ -465,15 +465,15 @@ mod tests {
         assert_eq!(records.len(), 10);
         assert_eq!(records[3].holds.len(), 1);
         assert_eq!(
-            shown.borrow_and_update().root(),
-            TableView::new(records).root(),
+            shown.borrow_and_update().root_hash(),
+            TableView::new(records).root_hash(),
             "shown is what is on the disk"
         );
         assert!(pushed.try_recv().is_err(), "whoever asked also pushes it");
     }
 
     #[test]
-    fn only_the_incidents_of_a_refused_batch_are_shown() {
+    fn failed_write_publishes_only_incidents() {
         let incident = Incident::open(AlertSubject::Cluster, AlertRule::Test, String::new(), None, 1);
         let mut batch = Batch {
             view: Arc::default(),

@@ -10,11 +10,11 @@ use crate::actors::cluster_view::ClusterView;
 use crate::actors::job_table::snapshot::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
-use crate::core::check::circular::Rivals;
+use crate::core::check::circular::PrecedingJobs;
 use crate::core::ids::{Epoch, JobId, NodeId};
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::failure::{Cause, Move, RunId, moves_of};
-use crate::core::job::merge::{Effective, RunSpec, effective};
+use crate::core::job::merge::{EffectiveState, RunSpec, effective};
 use crate::core::job::record::{Claim, Dot, JobRecord, canonical_json};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, SinkSpec, Task};
@@ -26,11 +26,11 @@ use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{Nomination, NominationEffect, NominationEvent, NominationPhase};
 use crate::core::ownership::retry::RetryStatus;
 use crate::core::placement::explanation::{Explanation, Explanations};
-use crate::core::placement::ranking::{Circumstances, Ranking, rank_with};
-use crate::core::placement::summary::Placed;
+use crate::core::placement::ranking::{RankContext, Ranking, rank_with};
+use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
-use crate::gossip::keys::Leaving;
+use crate::gossip::keys::Departure;
 use crate::gossip::view::PeerFacts;
 
 pub(crate) struct JobNomination {
@@ -53,7 +53,7 @@ pub(crate) struct JobNomination {
     /// The error with which the sink last ended. Cleared when the sink acquires the fence again.
     failure: Option<ErrorReport>,
     /// The latest ranking of the peers for the source and sink tasks. It is kept here until `explain` records it.
-    placed: Option<Placed>,
+    placed: Option<JobRankings>,
     explanations: Explanations,
 }
 
@@ -83,8 +83,8 @@ impl JobNomination {
             return;
         }
         self.run = match effective(record) {
-            Effective::Run(run) => Some(run),
-            Effective::Held(_) | Effective::Absent => None,
+            EffectiveState::Run(run) => Some(run),
+            EffectiveState::Held(_) | EffectiveState::Absent => None,
         };
         if let Some(run) = &self.run {
             self.spec = run.job_spec().ok();
@@ -111,7 +111,7 @@ impl JobNomination {
     }
 
     /// Returns whether the job is active, meaning that its state can change even if the job table does not.
-    pub(crate) fn is_at_work(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.run.is_some() || self.state.is_active()
     }
 
@@ -119,7 +119,7 @@ impl JobNomination {
     pub(crate) fn events(&mut self, id: &JobId, view: &ClusterView, first_sync: FirstSync) -> Vec<NominationEvent> {
         let mut events = self.record_events(id, view);
         // This event goes last, so that nomination acts on it with the current record and roster.
-        if self.is_at_work() && self.seen_sync != first_sync {
+        if self.is_active() && self.seen_sync != first_sync {
             self.seen_sync = first_sync;
             events.push(NominationEvent::FirstSync(first_sync));
         }
@@ -137,7 +137,7 @@ impl JobNomination {
                 revision: self.revision(id),
             });
         }
-        if !self.is_at_work() {
+        if !self.is_active() {
             return events;
         }
         let owner = claim.map(|claim| claim.owner);
@@ -159,7 +159,7 @@ impl JobNomination {
             .filter(|member| member.is_live() && !member.is_self)
             .map(|member| member.id.clone())
             .collect();
-        let restarts = |peer: &PeerFacts| Some(&peer.id) == owner.as_ref() && peer.leaving == Some(Leaving::Restart);
+        let restarts = |peer: &PeerFacts| Some(&peer.id) == owner.as_ref() && peer.leaving == Some(Departure::Restart);
         if view.facts.iter().any(restarts) {
             events.push(NominationEvent::OwnerRestarts);
         }
@@ -187,15 +187,15 @@ impl JobNomination {
         let claim = self.record.as_ref().and_then(|record| record.claim.as_ref());
         let claim = claim.filter(|claim| !claim.is_released);
         let owner = claim.map(|claim| &claim.owner);
-        let placed = Placed::of(spec, roster, owner, claim.and_then(|claim| claim.source.as_ref()));
+        let placed = JobRankings::new(spec, roster, owner, claim.and_then(|claim| claim.source.as_ref()));
         let own = self.state.is_active().then_some(&self.node);
         let placed_in = |sink: &Ranking| (sink.rank_of(&self.node), sink.eligible.len() == 1);
         let rank = if own == owner {
             placed_in(&placed.sink)
         } else {
-            let now = Circumstances {
+            let now = RankContext {
                 running: own,
-                ..Circumstances::default()
+                ..RankContext::default()
             };
             placed_in(&rank_with(spec, Task::Sink, roster, now))
         };
@@ -259,7 +259,7 @@ impl JobNomination {
     /// per run.
     fn run_id(&self) -> Option<RunId> {
         self.run.as_ref()?;
-        RunId::of(self.record.as_ref()?)
+        RunId::new(self.record.as_ref()?)
     }
 
     /// Returns an event with the job's failure policy and its recent moves between peers. Only moves that still count toward the
@@ -273,7 +273,7 @@ impl JobNomination {
         Some(NominationEvent::PolicySeen { policy, moves })
     }
 
-    pub(crate) fn remember(&mut self, failure: Option<ErrorReport>) {
+    pub(crate) fn record_failure(&mut self, failure: Option<ErrorReport>) {
         self.failure = failure.or(self.failure.take());
     }
 
@@ -295,7 +295,7 @@ impl JobNomination {
 
     /// Returns the status of retries after a failure. `None` if nothing failed, or if another peer is trying to run the job.
     pub(crate) fn retry(&self, peer: &str, clock: &Clock) -> Option<RetryReport> {
-        let (standing, failure) = (self.state.standing(clock.now())?, self.failure.as_ref()?);
+        let (standing, failure) = (self.state.retry_status(clock.now())?, self.failure.as_ref()?);
         Some(retry_report(peer, standing, self.state.is_active(), failure, clock))
     }
 
@@ -312,7 +312,7 @@ impl JobNomination {
         let spec = self.spec.clone()?;
         Some(StartSink {
             job: id.clone(),
-            rivals: Rivals::of(record, &spec, table),
+            rivals: PrecedingJobs::new(record, &spec, table),
             spec,
             dot: run.dot.clone(),
             instance: record.instance().clone(),
@@ -330,7 +330,7 @@ impl JobNomination {
             began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
             restarts: record.restart,
             skips: record.skips.clone(),
-            conflict_order: ConflictOrder::of(record),
+            resolve_request: ResolveRequest::of(record),
         })
     }
 
@@ -389,7 +389,7 @@ mod tests {
     use super::*;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::{JobInstanceId, JobName};
-    use crate::core::job::operations::{self as operations, Actor, Written};
+    use crate::core::job::operations::{self as operations, Actor, WriteResult};
     use crate::core::member::Member;
 
     fn node(name: &str) -> NodeId {
@@ -405,10 +405,10 @@ mod tests {
         }
     }
 
-    fn changed(written: Written) -> Arc<JobRecord> {
+    fn changed(written: WriteResult) -> Arc<JobRecord> {
         match written {
-            Written::Changed(record) => Arc::new(record),
-            Written::Unchanged => panic!("expected a change"),
+            WriteResult::Changed(record) => Arc::new(record),
+            WriteResult::Unchanged => panic!("expected a change"),
         }
     }
 
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_that_moves_the_job_is_ranked_anew_though_the_roster_is_the_same() {
+    fn placement_edit_triggers_reranking() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let record = submitted("shanghai");
         let id = record.job_id();
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_live_change_is_sent_once_to_the_running_sink_and_any_other_ends_it() {
+    fn only_live_changes_avoid_sink_restart() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let feed = |nomination: &mut JobNomination, record: &Arc<JobRecord>, at: u64| -> Vec<NominationEffect> {
             let id = record.job_id();
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_of_the_constraints_ends_the_sink_only_where_it_may_no_longer_run() {
+    fn constraint_edit_stops_only_ineligible_sink() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let first = submitted("beijing");
         let id = first.job_id();
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_of_an_earlier_start_is_still_this_peers_to_release() {
+    fn claim_from_before_restart_can_be_released() {
         let mut nomination = JobNomination::new(node("me"));
         let record = submitted("beijing");
         let claim = Claim {
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_next_try_is_reported_as_a_time_and_as_a_wait_and_a_running_try_as_neither() {
+    async fn retry_time_is_reported_only_while_waiting() {
         let clock = Clock::new(|| std::time::UNIX_EPOCH + Duration::from_secs(86_400));
         let error = ErrorReport {
             at: String::new(),

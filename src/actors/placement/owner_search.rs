@@ -36,7 +36,7 @@ pub(crate) fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, f
     tokio::spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            sign = timeout(PING_TIMEOUT, any_sign(&me, &search)) => {
+            sign = timeout(PING_TIMEOUT, probe_owner(&me, &search)) => {
                 if let Ok(Some(lasts)) = sign {
                     found(lasts);
                 }
@@ -47,8 +47,8 @@ pub(crate) fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, f
 
 /// Pings the last owner and inspects the target concurrently. Returns the result of the first check that finds a live owner, or
 /// `None` if neither does.
-async fn any_sign(me: &PeerContext, search: &Search) -> Option<Duration> {
-    let (asking, reading) = (ask(me, search.owner.as_ref()), read_target(me, search));
+async fn probe_owner(me: &PeerContext, search: &Search) -> Option<Duration> {
+    let (asking, reading) = (ping_owner(me, search.owner.as_ref()), read_target(me, search));
     tokio::pin!(asking, reading);
     tokio::select! {
         answered = &mut asking => match answered {
@@ -62,7 +62,7 @@ async fn any_sign(me: &PeerContext, search: &Search) -> Option<Duration> {
     }
 }
 
-async fn ask(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
+async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
     me.ping(peer?).await.then_some(PROTECTION)
 }
 

@@ -60,7 +60,7 @@ impl PlacementState {
             .map(|(id, _)| id.clone())
             .collect();
         self.heartbeats = BTreeMap::clone(&heartbeats);
-        for job in self.jobs_at_work() {
+        for job in self.active_jobs() {
             for id in &alive {
                 self.step(&job, NominationEvent::PeerHeartbeat(id.clone()), myself);
             }
@@ -80,9 +80,9 @@ impl PlacementState {
         let is_synced = first_sync != self.first_sync;
         self.first_sync = first_sync;
         let (table, view) = (self.args.jobs.view(), self.me().view());
-        let mut ids = self.take_table(&table);
+        let mut ids = self.apply_table(&table);
         if is_late || is_synced || !Arc::ptr_eq(&self.seen.1, &view.roster) {
-            ids.extend(self.jobs_at_work());
+            ids.extend(self.active_jobs());
         }
         self.seen = (table, view.roster.clone());
         for id in ids {
@@ -91,20 +91,20 @@ impl PlacementState {
             };
             let mut events = nomination.events(&id, &view, first_sync);
             nomination.explain(|| self.args.ports.clock.wall_text());
-            if is_late && nomination.is_at_work() {
+            if is_late && nomination.is_active() {
                 events.push(NominationEvent::GossipLate { late_ms: late.late_ms });
             }
             for event in events {
                 self.step(&id, event, myself);
             }
-            self.pass_on_live_change(&id);
-            self.drop_when_over(&id);
+            self.forward_live_change(&id);
+            self.remove_if_purged(&id);
         }
     }
 
     /// Passes changed records to their nominations. Returns the ids of the jobs that may have changed, including jobs that were
     /// purged or replaced by a new incarnation.
-    fn take_table(&mut self, table: &TableView) -> BTreeSet<JobId> {
+    fn apply_table(&mut self, table: &TableView) -> BTreeSet<JobId> {
         let mut ids = BTreeSet::new();
         for record in table.changed_since(&self.seen.0) {
             let id = |incarnation| JobId {
@@ -134,7 +134,7 @@ impl PlacementState {
         ids
     }
 
-    fn pass_on_live_change(&mut self, id: &JobId) {
+    fn forward_live_change(&mut self, id: &JobId) {
         if let Some((spec, dot)) = self.nominations.get_mut(id).and_then(JobNomination::live_change) {
             self.send_to_tasks(TasksMsg::ChangeSink {
                 job: id.clone(),
@@ -145,7 +145,7 @@ impl PlacementState {
     }
 
     /// Removes the nomination of a purged job. If this peer was the job's last owner, it also cleans up the target.
-    fn drop_when_over(&mut self, id: &JobId) {
+    fn remove_if_purged(&mut self, id: &JobId) {
         let record = self.seen.0.get(&id.name);
         let is_alive = record.is_some_and(|record| record.is_alive() && record.incarnation == id.incarnation);
         let is_over = !is_alive
@@ -184,7 +184,7 @@ impl PlacementState {
                 match nomination.start(id, above, self.seen.0.records().map(AsRef::as_ref)) {
                     Some(start) => self.send_to_tasks(TasksMsg::StartSink(Box::new(start))),
                     // The record has changed in the meantime. The next review acts on the new record.
-                    None => self.ended(id, Disposition::Retry, None, myself),
+                    None => self.on_task_ended(id, Disposition::Retry, None, myself),
                 }
             }
             NominationEffect::StopSink => {
@@ -213,7 +213,7 @@ impl PlacementState {
                 });
                 self.record(id, failed);
             }
-            NominationEffect::SeekOwner(owner) => {
+            NominationEffect::ProbeOwner(owner) => {
                 let search = Search {
                     job: id.clone(),
                     owner,
@@ -227,11 +227,17 @@ impl PlacementState {
         }
     }
 
-    fn ended(&mut self, id: &JobId, disposition: Disposition, report: Option<ErrorReport>, myself: &ActorRef<PlacementMsg>) {
+    fn on_task_ended(
+        &mut self,
+        id: &JobId,
+        disposition: Disposition,
+        report: Option<ErrorReport>,
+        myself: &ActorRef<PlacementMsg>,
+    ) {
         let text = error_text(report.as_ref());
         let now_ms = self.args.ports.clock.wall_ms();
         let policy = self.nominations.get_mut(id).and_then(|nomination| {
-            nomination.remember(report.filter(|report| report.class != Disposition::Superseded));
+            nomination.record_failure(report.filter(|report| report.class != Disposition::Superseded));
             nomination.policy_event(now_ms)
         });
         if let Some(policy) = policy {
@@ -239,7 +245,7 @@ impl PlacementState {
         }
         self.step(id, NominationEvent::TaskEnded(disposition, text), myself);
         self.review(myself);
-        self.drop_when_over(id);
+        self.remove_if_purged(id);
     }
 
     /// Queues a background write for a job. `write` is `None` if the job was put on hold or purged in the meantime.
@@ -254,10 +260,10 @@ impl PlacementState {
         let _ = self.args.tasks.cast(msg);
     }
 
-    fn jobs_at_work(&self) -> Vec<JobId> {
+    fn active_jobs(&self) -> Vec<JobId> {
         self.nominations
             .iter()
-            .filter(|(_, nomination)| nomination.is_at_work())
+            .filter(|(_, nomination)| nomination.is_active())
             .map(|(id, _)| id.clone())
             .collect()
     }
@@ -265,7 +271,10 @@ impl PlacementState {
     fn report(&self, name: &JobName) -> PlacementReport {
         let found = self.nominations.iter().rev().find(|(id, _)| id.name == *name);
         found.map_or_else(PlacementReport::default, |(_, nomination)| PlacementReport {
-            awaits: nomination.state.expected_back(self.args.ports.clock.now()).map(str::to_owned),
+            awaits: nomination
+                .state
+                .restarting_owner(self.args.ports.clock.now())
+                .map(str::to_owned),
             reason: Some(nomination.reason().clone()).filter(|reason| !reason.is_empty()),
             retry: nomination.retry(self.me().name(), &self.args.ports.clock),
             explanations: nomination.explanations(),
@@ -344,8 +353,8 @@ impl Actor for Placement {
                 job,
                 disposition,
                 report,
-            } => state.ended(&job, disposition.unwrap_or(Disposition::Retry), report, &myself),
-            PlacementMsg::OwnerAnswered { job, lasts } => state.step(&job, NominationEvent::SignOfOwner { lasts }, &myself),
+            } => state.on_task_ended(&job, disposition.unwrap_or(Disposition::Retry), report, &myself),
+            PlacementMsg::OwnerAnswered { job, lasts } => state.step(&job, NominationEvent::OwnerSeen { lasts }, &myself),
             PlacementMsg::Report { job, reply } => drop(reply.send(state.report(&job))),
         }
         Ok(())

@@ -17,10 +17,10 @@ use crate::actors::job_table::snapshot::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
 use crate::core::ids::JobName;
-use crate::core::job::merge::{Effective, effective};
+use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::placement::reach::{self, ReachTable, ServerLogin, TRY_MAX};
-use crate::flow::join::joined;
+use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachTable, ServerLogin};
+use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
 
 /// Interval at which the job table is checked and due probes are started. A job with a reach constraint cannot start until its
@@ -31,17 +31,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SHOWN_MAX: Duration = Duration::from_secs(2);
 
 /// The databases to probe for each job, recomputed only when the job's record changes.
-type Asked = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)>)>;
+type ProbeTargets = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)>)>;
 
-pub(crate) struct Reaching {
+pub(crate) struct Prober {
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
     reach: ReachTable,
-    asked: Asked,
+    asked: ProbeTargets,
     published: BTreeSet<String>,
 }
 
-impl Reaching {
+impl Prober {
     /// Initializes the state from the job table as loaded from disk. If this peer owned a job before it stopped, the job's
     /// databases are assumed to be reachable. The function returns only once the roster shows them as reachable. Otherwise the
     /// job would move to another peer before the first probe completes.
@@ -50,7 +50,7 @@ impl Reaching {
             me,
             table,
             reach: ReachTable::default(),
-            asked: Asked::new(),
+            asked: ProbeTargets::new(),
             published: BTreeSet::new(),
         };
         reaching.read_job_table();
@@ -61,14 +61,14 @@ impl Reaching {
         };
         let owned = reaching.asked.values().filter(|(record, _)| is_own(record));
         for address in owned.flat_map(|(_, databases)| databases).map(|(address, _)| address) {
-            reaching.reach.presume(address, now);
+            reaching.reach.assume_reachable(address, now);
         }
         reaching.publish();
-        reaching.await_shown().await;
+        reaching.await_published().await;
         reaching
     }
 
-    async fn await_shown(&self) {
+    async fn await_published(&self) {
         let keys: Vec<String> = self.published.iter().map(|address| format!("reach.{address}")).collect();
         let mut roster = self.me.roster();
         let shown = roster.wait_for(|roster| {
@@ -82,10 +82,10 @@ impl Reaching {
 
     pub(crate) async fn run(&mut self, stop: CancellationToken) {
         // If this component was restarted, its earlier probes were cancelled, so stop waiting for their results.
-        self.reach.abandon_tries();
+        self.reach.cancel_probes();
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The running probes, at most `reach::TRIES_MAX`. Dropping the set aborts them when this task ends.
+        // The running probes, at most `reach::ATTEMPTS_MAX`. Dropping the set aborts them when this task ends.
         let mut tries: JoinSet<(String, bool)> = JoinSet::new();
         loop {
             tokio::select! {
@@ -95,13 +95,13 @@ impl Reaching {
                     self.read_job_table();
                 },
                 Some(ended) = tries.join_next() => {
-                    let (address, is_open) = joined(ended);
-                    self.reach.tried(&address, is_open, self.me.clock().now());
+                    let (address, is_open) = unwrap_join(ended);
+                    self.reach.record_probe(&address, is_open, self.me.clock().now());
                 },
             }
             while let Some((address, database)) = self.reach.next(self.me.clock().now()) {
                 tries.spawn(async move {
-                    let is_open = opens(&address, database).await;
+                    let is_open = can_log_in(&address, database).await;
                     (address, is_open)
                 });
             }
@@ -116,17 +116,17 @@ impl Reaching {
         for record in table.records() {
             let known = old.remove(&record.name).filter(|(known, _)| Arc::ptr_eq(known, record));
             is_changed |= known.is_none();
-            let entry = known.unwrap_or_else(|| (record.clone(), asked_by(record)));
+            let entry = known.unwrap_or_else(|| (record.clone(), probe_targets(record)));
             self.asked.insert(record.name.clone(), entry);
         }
         if is_changed || !old.is_empty() {
             self.reach
-                .want(self.asked.values().flat_map(|(_, databases)| databases.clone()));
+                .set_targets(self.asked.values().flat_map(|(_, databases)| databases.clone()));
         }
     }
 
     fn publish(&mut self) {
-        let reached = self.reach.reached(self.me.clock().now());
+        let reached = self.reach.reachable(self.me.clock().now());
         if reached != self.published {
             self.me.publish(&Fact::Reach(reached.clone()));
             self.published = reached;
@@ -135,15 +135,15 @@ impl Reaching {
 }
 
 /// Returns the databases that a job's constraints refer to, or an empty list if the job has a hold.
-fn asked_by(record: &JobRecord) -> Vec<(String, ServerLogin)> {
+fn probe_targets(record: &JobRecord) -> Vec<(String, ServerLogin)> {
     match effective(record) {
-        Effective::Run(run) => run.job_spec().map(|spec| reach::databases(&spec)).unwrap_or_default(),
-        Effective::Held(_) | Effective::Absent => Vec::new(),
+        EffectiveState::Run(run) => run.job_spec().map(|spec| reach::databases(&spec)).unwrap_or_default(),
+        EffectiveState::Held(_) | EffectiveState::Absent => Vec::new(),
     }
 }
 
-async fn opens(address: &str, login: ServerLogin) -> bool {
-    match timeout(TRY_MAX, targets::try_login(login)).await {
+async fn can_log_in(address: &str, login: ServerLogin) -> bool {
+    match timeout(PROBE_TIMEOUT, targets::try_login(login)).await {
         Ok(None) => true,
         Ok(Some(lost)) => {
             debug!(%address, error = %lost.fault.found, "cannot reach a database that a job refers to");

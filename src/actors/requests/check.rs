@@ -18,7 +18,7 @@ use crate::actors::targets;
 use crate::core::check::cluster::{self, ReachAnswer};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{
-    CheckQuestion, CheckReport, Checks, ClockReading, NotReached, Part, ReplicaIds, Side, SourceFacts,
+    CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, ReplicaIds, Side, SourceFacts,
 };
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -28,7 +28,7 @@ use crate::core::job::spec::address;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, name_of};
 use crate::core::placement::reach::ServerLogin;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
 use crate::mysql::credentials;
 use crate::mysql::login;
@@ -39,34 +39,36 @@ use crate::wire::message::{Request, Response};
 
 /// Maximum number of peers that test their connection to the databases. This peer is always included. A higher limit covers more
 /// of a large cluster, but causes more logins.
-const ASKED_MAX: usize = 16;
+const PEERS_TO_ASK_MAX: usize = 16;
 /// Timeout for a peer's connection test of both databases. A hanging connection takes 5 s to fail.
-const REACH_TIME_MAX: Duration = Duration::from_secs(6);
+const REACH_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for inspecting the source or the target. It allows for several thousand tables, at a few queries per table.
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(12);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Timeout for the whole check. The timeout of a command that runs the check is slightly longer.
-pub(crate) const CHECK_TIME_MAX: Duration = Duration::from_secs(REACH_TIME_MAX.as_secs() + 2 * INSPECTION_TIME_MAX.as_secs());
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(REACH_TIMEOUT.as_secs() + 2 * INSPECTION_TIMEOUT.as_secs());
 
-pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
+pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> CheckReport {
     let received_us = me.clock().wall_us();
     let clock = me.clock().clone();
     let now_us = move || clock.wall_us();
     let spec = &question.spec;
-    let task = if question.part == Part::Source {
+    let task = if question.part == CheckPart::Source {
         Task::Source
     } else {
         Task::Sink
     };
     let inspected = match question.part {
-        Part::Source | Part::Target | Part::Writers if let Err(error) = credentials::permit(spec, task) => Err(error),
-        Part::Reach => Ok(reach(spec).await),
-        Part::Source => preflight::check_source(&question, &now_us).await,
-        Part::Target => targets::check(&question, &now_us).await,
-        Part::Writers => targets::writers(&question).await,
-        Part::Certificate(task) => {
+        CheckPart::Source | CheckPart::Target | CheckPart::Writers if let Err(error) = credentials::permit(spec, task) => {
+            Err(error)
+        }
+        CheckPart::Reach => Ok(check_reachability(spec).await),
+        CheckPart::Source => preflight::check_source(&question, &now_us).await,
+        CheckPart::Target => targets::check(&question, &now_us).await,
+        CheckPart::Writers => targets::writers(&question).await,
+        CheckPart::Certificate(task) => {
             let DatabaseSpec { host, port, .. } = spec.database(task);
-            login::shown_certificate(host, *port).await.map(|certificate| CheckReport {
+            login::server_certificate(host, *port).await.map(|certificate| CheckReport {
                 certificate,
                 ..CheckReport::default()
             })
@@ -74,10 +76,10 @@ pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckRe
     };
     // Failed checks are findings in the report. An error here means that the connection was lost during the inspection.
     let mut report = inspected.unwrap_or_else(|error| {
-        let lost = |part| (question.part == part).then(|| preflight::not_reached(&error));
+        let lost = |part| (question.part == part).then(|| preflight::connect_failure(&error));
         CheckReport {
-            source_lost: lost(Part::Source),
-            target_lost: lost(Part::Target).or_else(|| lost(Part::Writers)),
+            source_lost: lost(CheckPart::Source),
+            target_lost: lost(CheckPart::Target).or_else(|| lost(CheckPart::Writers)),
             ..CheckReport::default()
         }
     });
@@ -86,14 +88,14 @@ pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckRe
     report
 }
 
-async fn reach(spec: &JobSpec) -> CheckReport {
+async fn check_reachability(spec: &JobSpec) -> CheckReport {
     let sources = spec.source.servers();
     let (sources_lost, target_lost) = tokio::join!(
-        join_all(sources.iter().map(preflight::reach)),
-        targets::try_login(ServerLogin::of_sink(&spec.sink))
+        join_all(sources.iter().map(preflight::probe)),
+        targets::try_login(ServerLogin::from_sink(&spec.sink))
     );
     let forbidden = |task| {
-        credentials::permit(spec, task).err().map(|error| NotReached {
+        credentials::permit(spec, task).err().map(|error| ConnectFailure {
             fault: error.fault(),
             is_refused: true,
         })
@@ -120,11 +122,11 @@ pub(super) struct PeerAnswer {
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
     let me = peer.me();
     let mut roster = me.roster().borrow().to_vec();
-    let reached_by = reached(me, spec, &roster).await;
-    know_reach(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
-    know_reach(&mut roster, &address(spec.sink.endpoint()), &reached_by.target);
-    let placed = Placed::of(spec, &roster, None, None);
-    let mut round = Round {
+    let reached_by = probe_peers(me, spec, &roster).await;
+    record_reachability(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
+    record_reachability(&mut roster, &address(spec.sink.endpoint()), &reached_by.target);
+    let placed = JobRankings::new(spec, &roster, None, None);
+    let mut round = CheckRun {
         peer,
         spec,
         is_known,
@@ -136,21 +138,21 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     let inspector = cluster::inspector(&placed.sink, &reached_by.target);
     round.inspect(Side::Target, inspector, source).await;
     let of_cluster = [
-        cluster::reached(Task::Source, &address(&spec.source.endpoint), &reached_by.source),
-        cluster::reached(Task::Sink, &address(spec.sink.endpoint()), &reached_by.target),
-        cluster::placed(Task::Source, &placed.source, &reached_by.source),
-        cluster::placed(Task::Sink, &placed.sink, &reached_by.target),
+        cluster::check_reachable(Task::Source, &address(&spec.source.endpoint), &reached_by.source),
+        cluster::check_reachable(Task::Sink, &address(spec.sink.endpoint()), &reached_by.target),
+        cluster::check_placement(Task::Source, &placed.source, &reached_by.source),
+        cluster::check_placement(Task::Sink, &placed.sink, &reached_by.target),
     ];
-    let Round {
+    let CheckRun {
         mut checks, readings, ..
     } = round;
     checks.add(Side::Cluster, me.name(), of_cluster);
     checks.add(
         Side::Cluster,
         me.name(),
-        reference_fault(peer.jobs(), spec).map(Finding::of_fault),
+        reference_fault(peer.jobs(), spec).map(Finding::from_fault),
     );
-    checks.add(Side::Cluster, me.name(), cluster::clocks(&readings));
+    checks.add(Side::Cluster, me.name(), cluster::check_clock_skew(&readings));
     checks
 }
 
@@ -169,16 +171,16 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
     }
 }
 
-async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached {
+async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reachability {
     let live = roster.iter().filter(|member| member.is_live());
     let (own, others): (Vec<&Member>, Vec<&Member>) = live.partition(|member| member.is_self);
-    let asked = own.into_iter().chain(others).take(ASKED_MAX);
-    let question = &CheckQuestion::of(Part::Reach, spec);
+    let asked = own.into_iter().chain(others).take(PEERS_TO_ASK_MAX);
+    let question = &CheckRequest::new(CheckPart::Reach, spec);
     let answers = join_all(asked.map(|member| async move {
-        let answered = ask(me, &member.id, question, REACH_TIME_MAX).await;
+        let answered = ask(me, &member.id, question, REACH_TIMEOUT).await;
         (member, answered)
     }));
-    let mut reached_by = Reached::default();
+    let mut reached_by = Reachability::default();
     for (member, answered) in answers.await {
         let (source, target) = match answered {
             Ok(answered) => (text(answered.report.source_lost), text(answered.report.target_lost)),
@@ -201,23 +203,23 @@ async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached
 /// # Errors
 /// That peer does not respond, or cannot log in.
 pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Fault> {
-    let answered = ask(me, peer, &CheckQuestion::of(Part::Reach, spec), REACH_TIME_MAX).await;
+    let answered = ask(me, peer, &CheckRequest::new(CheckPart::Reach, spec), REACH_TIMEOUT).await;
     let answered =
-        answered.map_err(|reason| cluster::unanswered("target", &name_of(&me.roster().borrow(), peer), &reason).fault())?;
+        answered.map_err(|reason| cluster::no_response("target", &name_of(&me.roster().borrow(), peer), &reason).fault())?;
     answered.report.target_lost.map_or(Ok(()), |lost| Err(lost.fault))
 }
 
 /// Returns the SHA-256 fingerprint of the certificate of a task's server, as seen by the peers that may run the task. Returns
 /// `None` if none of those peers receives a certificate.
-pub(crate) async fn shown_certificate(me: &PeerContext, spec: &JobSpec, task: Task) -> Option<String> {
-    let placed = Placed::of(spec, &me.roster().borrow(), None, None);
+pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: Task) -> Option<String> {
+    let placed = JobRankings::new(spec, &me.roster().borrow(), None, None);
     let eligible = if task == Task::Source { placed.source } else { placed.sink }.eligible;
-    let question = &CheckQuestion::of(Part::Certificate(task), spec);
+    let question = &CheckRequest::new(CheckPart::Certificate(task), spec);
     let mut answers = FuturesOrdered::from_iter(
         eligible
             .iter()
-            .take(ASKED_MAX)
-            .map(|(peer, _)| ask(me, peer, question, REACH_TIME_MAX)),
+            .take(PEERS_TO_ASK_MAX)
+            .map(|(peer, _)| ask(me, peer, question, REACH_TIMEOUT)),
     );
     while let Some(answered) = answers.next().await {
         if let Ok(PeerAnswer {
@@ -235,15 +237,10 @@ pub(crate) async fn shown_certificate(me: &PeerContext, spec: &JobSpec, task: Ta
 }
 
 /// Runs one part of a check on the given peer, which may be this peer.
-pub(super) async fn ask(
-    me: &PeerContext,
-    peer: &NodeId,
-    question: &CheckQuestion,
-    limit: Duration,
-) -> Result<PeerAnswer, String> {
+pub(super) async fn ask(me: &PeerContext, peer: &NodeId, question: &CheckRequest, limit: Duration) -> Result<PeerAnswer, String> {
     let late = format!("no answer within {} s", limit.as_secs());
     if me.is_self(peer) {
-        let report = timeout(limit, answer(me, question.clone())).await.map_err(|_| late)?;
+        let report = timeout(limit, handle_check(me, question.clone())).await.map_err(|_| late)?;
         let clock = ClockReading::default();
         return Ok(PeerAnswer { report, clock });
     }
@@ -251,7 +248,9 @@ pub(super) async fn ask(
     let asked_us = me.clock().wall_us();
     let question = Json::new(question.clone());
     let request = Request::Check { question };
-    let response = timeout(limit, me.endpoint().ask(address, &request)).await.map_err(|_| late)?;
+    let response = timeout(limit, me.endpoint().request(address, &request))
+        .await
+        .map_err(|_| late)?;
     let back_us = me.clock().wall_us();
     let report = match response {
         Ok(Response::Checked { report }) => report.into_inner(),
@@ -260,11 +259,11 @@ pub(super) async fn ask(
     };
     let work_us = report.answered_us.saturating_sub(report.received_us);
     // The elapsed time minus the peer's processing time is the network round trip.
-    let clock = ClockReading::of(asked_us, report.received_us, back_us.saturating_sub(work_us));
+    let clock = ClockReading::new(asked_us, report.received_us, back_us.saturating_sub(work_us));
     Ok(PeerAnswer { report, clock })
 }
 
-struct Round<'a> {
+struct CheckRun<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     is_known: bool,
@@ -273,26 +272,30 @@ struct Round<'a> {
     readings: Vec<(String, ClockReading)>,
 }
 
-impl Round<'_> {
+impl CheckRun<'_> {
     /// Asks the peer `inspector` to inspect the source or the target, and returns any facts found about the source. Does nothing
     /// if `inspector` is `None`, because `check_job` already reports that no suitable peer exists.
     async fn inspect(&mut self, side: Side, inspector: Option<NodeId>, source: Option<SourceFacts>) -> Option<SourceFacts> {
         let inspector = inspector?;
         let name = name_of(&self.peer.me().roster().borrow(), &inspector);
-        let part = if side == Side::Source { Part::Source } else { Part::Target };
-        let own = source.as_ref().map(|source| source.own(self.spec)).unwrap_or_default();
+        let part = if side == Side::Source {
+            CheckPart::Source
+        } else {
+            CheckPart::Target
+        };
+        let own = source.as_ref().map(|source| source.job_tables(self.spec)).unwrap_or_default();
         let topology = topology(self.peer.jobs(), self.spec, &own).await;
         self.checks.add(side, self.peer.name(), topology.duplicate_path);
-        let question = CheckQuestion {
+        let question = CheckRequest {
             source,
             is_known: self.is_known,
             writers: writers_of_cluster(self.peer.jobs(), self.spec, &own).await,
             rings: topology.rings,
             guarded: topology.guarded,
             replica: Some(replica_ids(self.peer, self.spec)),
-            ..CheckQuestion::of(part, self.spec)
+            ..CheckRequest::new(part, self.spec)
         };
-        let answered = ask(self.peer.me(), &inspector, &question, INSPECTION_TIME_MAX).await;
+        let answered = ask(self.peer.me(), &inspector, &question, INSPECTION_TIMEOUT).await;
         let lost = answered
             .iter()
             .flat_map(|answered| answered.report.source_lost.iter().chain(&answered.report.target_lost));
@@ -300,20 +303,20 @@ impl Round<'_> {
             .map(|lost| &lost.fault)
             .find(|fault| fault.code == ErrorCode::SecretUseForbidden)
         {
-            self.checks.add(side, &name, [Finding::of_fault(forbidden.clone())]);
+            self.checks.add(side, &name, [Finding::from_fault(forbidden.clone())]);
             return None;
         }
-        let answered = match answered.and_then(unbroken) {
+        let answered = match answered.and_then(require_connected) {
             Ok(answered) => answered,
             Err(reason) => {
-                let lost = cluster::unanswered(side.as_str(), &name, &reason);
+                let lost = cluster::no_response(side.as_str(), &name, &reason);
                 self.checks.add(Side::Cluster, &name, [lost]);
                 return None;
             }
         };
         if let Some(clock) = answered.report.clock {
             self.readings
-                .push((format!("the {}", side.as_str()), clock.beside(answered.clock)));
+                .push((format!("the {}", side.as_str()), clock.chain(answered.clock)));
         }
         if !self.peer.me().is_self(&inspector) {
             self.readings.push((name.clone(), answered.clock));
@@ -324,7 +327,7 @@ impl Round<'_> {
 }
 
 /// Returns the answer, or an error if the connection to the database was lost during the check.
-pub(super) fn unbroken(answered: PeerAnswer) -> Result<PeerAnswer, String> {
+pub(super) fn require_connected(answered: PeerAnswer) -> Result<PeerAnswer, String> {
     let report = &answered.report;
     match report.source_lost.as_ref().or(report.target_lost.as_ref()) {
         Some(lost) => Err(lost.fault.found.to_string()),
@@ -333,12 +336,12 @@ pub(super) fn unbroken(answered: PeerAnswer) -> Result<PeerAnswer, String> {
 }
 
 #[derive(Default)]
-struct Reached {
+struct Reachability {
     source: Vec<ReachAnswer>,
     target: Vec<ReachAnswer>,
 }
 
-fn text(lost: Option<NotReached>) -> Option<(Redactable, bool)> {
+fn text(lost: Option<ConnectFailure>) -> Option<(Redactable, bool)> {
     lost.map(|lost| {
         let fault = lost.fault;
         // Include the suggested fix only for problems with secrets, which are specific to this peer. For an unreachable database,
@@ -353,7 +356,7 @@ fn text(lost: Option<NotReached>) -> Option<(Redactable, bool)> {
 
 /// Copies the connection test results into the roster, for constraints on `attr.reach.…`. This is needed because peers do not
 /// probe the databases of a job that is not running.
-fn know_reach(roster: &mut [Member], address: &str, reached_by: &[ReachAnswer]) {
+fn record_reachability(roster: &mut [Member], address: &str, reached_by: &[ReachAnswer]) {
     for member in roster {
         let is_reached = reached_by.iter().any(|one| one.peer == member.id && one.fault.is_none());
         if is_reached {

@@ -27,7 +27,7 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for a voter's response, and also the total time for which a step is retried.
-const VOTE_TIME_MAX: Duration = Duration::from_secs(2);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum size of the range from which the random backoff after a lost round is drawn. The range grows with the time spent
 /// retrying.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -59,7 +59,7 @@ impl Elections {
     /// No majority accepted the step in time. The step may still take effect.
     pub async fn apply(&self, election: &str, step: &CandidateStep) -> Result<ElectionQueue, Fault> {
         let began = Instant::now();
-        while began.elapsed() < VOTE_TIME_MAX {
+        while began.elapsed() < VOTE_TIMEOUT {
             if let Some(queue) = self.propose(election, step).await {
                 return Ok(queue);
             }
@@ -131,7 +131,7 @@ impl Elections {
     async fn poll<T>(&self, election: &str, proposal: Proposal, result: impl Fn(&Votes) -> Option<T>) -> Option<T> {
         let roster = self.me.roster().borrow().clone();
         // Spawn a task for each voter, so that slow voters still get the proposal after this function returns. Each task ends
-        // within `VOTE_TIME_MAX`.
+        // within `VOTE_TIMEOUT`.
         let ask = |voter: &NodeId| tokio::spawn(self.clone().ask(voter.clone(), election.to_owned(), proposal.clone()));
         let mut asked: FuturesUnordered<_> = roster
             .iter()
@@ -157,13 +157,13 @@ impl Elections {
             true => self.answer(election, proposal).await,
             false => {
                 self.me
-                    .ask(
+                    .request(
                         &voter,
                         &Request::Vote {
                             election,
                             proposal: Json::new(proposal),
                         },
-                        VOTE_TIME_MAX,
+                        VOTE_TIMEOUT,
                     )
                     .await?
             }

@@ -11,14 +11,14 @@ use crate::wire::message::{Request, Response};
 
 /// Timeout for a peer's health response. If it is too short, a busy peer is considered dead, so another peer also sends its alert
 /// notifications. If it is too long, other peers are slow to take over the notifications of a dead peer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the peers that take part in alerting.
 pub(crate) fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
     roster.iter().filter(|member| member.is_live())
 }
 
-pub(crate) fn own(peer: &PeerHandle) -> PeerHealth {
+pub(crate) fn local_health(peer: &PeerHandle) -> PeerHealth {
     PeerHealth {
         wall_ms: peer.wall_ms(),
         binlog_left_ms: peer.reports().binlog_left_ms(),
@@ -55,8 +55,8 @@ pub(crate) async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
 /// Returns a peer's name, its health, and the time of the response. `None` if the peer did not respond.
 async fn ask<'a>(peer: &PeerHandle, member: &'a Member) -> Option<(&'a str, PeerHealth, u64)> {
     let health = if member.is_self {
-        own(peer)
-    } else if let Response::Health { health } = peer.me().ask(&member.id, &Request::Health, ANSWER_TIME_MAX).await? {
+        local_health(peer)
+    } else if let Response::Health { health } = peer.me().request(&member.id, &Request::Health, RESPONSE_TIMEOUT).await? {
         health.into_inner()
     } else {
         return None;

@@ -10,38 +10,38 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::check::{self, unbroken};
+use crate::actors::requests::check::{self, require_connected};
 use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::guard_context::GuardContext;
-use crate::core::check::overlap::{self, OverlappingTable, Own};
-use crate::core::check::report::{CheckQuestion, Part};
+use crate::core::check::overlap::{self, JobTableInfo, OverlappingTable};
+use crate::core::check::report::{CheckPart, CheckRequest};
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::database_group::unknown_group;
 use crate::core::job::pair;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::mysql::group_primaries::with_primaries;
 
 /// Timeout for inspecting the target through a peer. This timeout and the one for inspecting the source add up to less than the
 /// 10 s command timeout.
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether two jobs write to the same server. Each job may specify the server by address or by database group.
-pub(crate) fn have_one_target(one: &JobSpec, other: &JobSpec) -> bool {
-    overlap::is_one_target(&with_primaries(one.clone()), &with_primaries(other.clone()))
+pub(crate) fn share_target(one: &JobSpec, other: &JobSpec) -> bool {
+    overlap::has_same_target(&with_primaries(one.clone()), &with_primaries(other.clone()))
 }
 
 /// Returns the findings for `peer plan` about other jobs that write to the same tables as this job.
-pub(crate) async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<Finding> {
+pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<Finding> {
     let of_cluster = writers_of_cluster(peer.jobs(), spec, own).await;
     let mut findings = match writers_of_target(peer.me(), spec, own).await {
         Ok(of_target) => overlap::findings(own, &[of_target, of_cluster].concat()),
         Err(reason) => {
             let mut findings = overlap::findings(own, &of_cluster);
-            findings.push(overlap::not_asked(&reason));
+            findings.push(overlap::target_unavailable(&reason));
             findings
         }
     };
@@ -53,19 +53,19 @@ pub(crate) async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) 
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
     findings.extend(circular.into_iter().chain(duplicate_path));
-    findings.extend(reference_fault(peer.jobs(), spec).map(Finding::of_fault));
+    findings.extend(reference_fault(peer.jobs(), spec).map(Finding::from_fault));
     findings
 }
 
 /// Returns the target tables of this job that other jobs in the job table also write to. Runs on a blocking thread, because it
 /// compiles the table patterns of all those jobs.
-pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
+pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
     let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let writers = tokio::task::spawn_blocking(move || {
         let others = table.records().filter(|record| record.is_alive() && record.name != spec.name);
         let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
-        let of_target = specs.filter(|other| overlap::is_one_target(&spec, other));
-        of_target.flat_map(|other| overlap::of_job(&other, &own)).collect()
+        let of_target = specs.filter(|other| overlap::has_same_target(&spec, other));
+        of_target.flat_map(|other| overlap::overlaps_with_job(&other, &own)).collect()
     });
     writers.await.expect("comparing names does not panic, and nobody cancels it")
 }
@@ -79,33 +79,33 @@ pub(super) struct Topology {
 
 /// Finds the replication rings and duplicate paths that the job would form with other jobs. Runs on a blocking thread, because it
 /// compiles the table patterns of all jobs.
-pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Topology {
+pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Topology {
     let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let found = tokio::task::spawn_blocking(move || {
-        let others = table.records().filter_map(|record| OtherJob::of(record));
+        let others = table.records().filter_map(|record| OtherJob::new(record));
         let others = Vec::from_iter(others.map(|other| OtherJob {
             spec: with_primaries(other.spec),
             ..other
         }));
         Topology {
             rings: circular::rings(&spec, &own, &others),
-            guarded: GuardContext::of(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
+            guarded: GuardContext::new(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
             duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });
     found.await.expect("comparing names does not panic, and nobody cancels it")
 }
 
-async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable>, String> {
+async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, String> {
     let roster = me.roster().borrow().clone();
-    let placed = Placed::of(spec, &roster, None, None);
+    let placed = JobRankings::new(spec, &roster, None, None);
     let (peer, _) = placed.sink.eligible.first().ok_or("no peer may run the sink")?;
-    let question = CheckQuestion {
+    let question = CheckRequest {
         own: own.to_vec(),
-        ..CheckQuestion::of(Part::Writers, spec)
+        ..CheckRequest::new(CheckPart::Writers, spec)
     };
-    let answered = check::ask(me, peer, &question, INSPECTION_TIME_MAX).await;
-    Ok(answered.and_then(unbroken)?.report.writers)
+    let answered = check::ask(me, peer, &question, INSPECTION_TIMEOUT).await;
+    Ok(answered.and_then(require_connected)?.report.writers)
 }
 
 /// Returns a fault if the job is inconsistent with the rest of the job table. The job is checked against its `reverse_job`,
@@ -113,7 +113,7 @@ async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[Own]) -> Res
 pub(crate) fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
     let table = jobs.view();
     let mut groups = spec.groups();
-    pair::own_fault(spec)
+    pair::validate(spec)
         .or_else(|| pair::mismatch(spec, &table.get(spec.sink.as_mysql()?.reverse_job.as_ref()?)?.job_spec()?))
         .or_else(|| paired_with(&table, &spec.name).find_map(|other| pair::mismatch(&other.job_spec()?, spec)))
         .or_else(|| groups.find(|name| table.group(name).is_none()).map(unknown_group))

@@ -20,7 +20,7 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for the report from a job's owner. After a timeout, the job's status is shown as unknown.
-const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub struct JobReports {
@@ -65,19 +65,19 @@ impl JobReports {
     /// Requests a peer's report on a job. Returns `None` if the peer does not respond or has never run the job.
     pub async fn ask(&self, job: &JobName, peer: &NodeId) -> Option<TaskReport> {
         if self.me.is_self(peer) {
-            return self.own(job).await;
+            return self.local_report(job).await;
         }
         let view = self.me.view();
         let address = view.facts.iter().find(|known| known.id == *peer && known.is_live())?.address;
         let question = Request::Status { job: job.clone() };
-        match timeout(REPORT_TIME_MAX, self.me.endpoint().ask(address, &question)).await {
+        match timeout(REPORT_TIMEOUT, self.me.endpoint().request(address, &question)).await {
             Ok(Ok(Response::Status { report })) => Some(report.into_inner()),
             _ => None,
         }
     }
 
     pub async fn answer(&self, job: &JobName) -> Response {
-        match self.own(job).await {
+        match self.local_report(job).await {
             Some(report) => Response::Status {
                 report: Json::new(report),
             },
@@ -95,10 +95,9 @@ impl JobReports {
 
     /// Returns why this peer is or is not trying to own the job, and the recent changes in the placement verdicts.
     pub async fn placement(&self, job: &JobName) -> PlacementReport {
-        let asked = self.placement.call(
-            |reply| PlacementMsg::Report { job: job.clone(), reply },
-            Some(REPORT_TIME_MAX),
-        );
+        let asked = self
+            .placement
+            .call(|reply| PlacementMsg::Report { job: job.clone(), reply }, Some(REPORT_TIMEOUT));
         match asked.await {
             Ok(CallResult::Success(report)) => report,
             _ => PlacementReport::default(),
@@ -106,10 +105,10 @@ impl JobReports {
     }
 
     /// Returns the report on the job's current or most recent tasks on this peer, including their retry status.
-    async fn own(&self, job: &JobName) -> Option<TaskReport> {
+    async fn local_report(&self, job: &JobName) -> Option<TaskReport> {
         let asked = self
             .tasks
-            .call(|reply| TasksMsg::Report { job: job.clone(), reply }, Some(REPORT_TIME_MAX));
+            .call(|reply| TasksMsg::Report { job: job.clone(), reply }, Some(REPORT_TIMEOUT));
         let binlog = self
             .binlogs
             .borrow()

@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use crate::actors::handle::PeerHandle;
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::caller::Caller;
-use crate::core::check::report::Part;
-use crate::core::cutover::server_order::ServerOrder;
+use crate::core::check::report::CheckPart;
+use crate::core::cutover::server_order::ServerCommand;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
@@ -20,7 +20,7 @@ use crate::core::member::name_of;
 use crate::wire::message::Request;
 
 /// How long a request waits for an unknown job to appear in this peer's job table.
-const TABLE_PATIENCE: Duration = Duration::from_secs(2);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up a job in this peer's own job table. Requests only name a job, so the sender cannot choose which servers this peer
 /// connects to.
@@ -28,7 +28,7 @@ pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<J
     let mut table = peer.jobs().watch();
     drop(
         timeout(
-            TABLE_PATIENCE,
+            TABLE_TIMEOUT,
             table.wait_for(|table| table.get(job).is_some_and(|record| record.is_alive())),
         )
         .await,
@@ -50,14 +50,14 @@ pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<J
 }
 
 /// Returns a request's action and job, for the audit log. `None` if the request uses no secret, or only tests a login.
-pub(crate) fn described(request: &Request) -> Option<(&'static str, JobName)> {
+pub(crate) fn audit_subject(request: &Request) -> Option<(&'static str, JobName)> {
     Some(match request {
         Request::ExamineSource { spec } | Request::PlanTables { spec } => ("read-definitions", spec.name.clone()),
-        Request::Check { question } if question.part != Part::Reach => ("check", question.spec.name.clone()),
+        Request::Check { question } if question.part != CheckPart::Reach => ("check", question.spec.name.clone()),
         Request::InspectTarget { job } => ("read-conflicts", job.clone()),
         Request::DigestRows { job, .. } => ("read-rows", job.clone()),
         Request::Verify { job, order } if order.is_some() => ("verify", job.clone()),
-        Request::OrderServer { job, order, .. } if **order != ServerOrder::Inspect => (order.name(), job.clone()),
+        Request::OrderServer { job, order, .. } if **order != ServerCommand::Inspect => (order.name(), job.clone()),
         _ => return None,
     })
 }
@@ -79,11 +79,11 @@ pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job:
     let entry = AuditEntry {
         at: peer.wall_text(),
         peer: peer.name().to_owned(),
-        ..AuditEntry::of(&caller, action, "", "").for_job(Some(job).filter(JobName::is_valid))
+        ..AuditEntry::new(&caller, action, "", "").for_job(Some(job).filter(JobName::is_valid))
     };
     let entry = match refusal {
         Some(fault) => entry.refused(&format!("{} {}", fault.code, fault.found)),
         None => entry,
     };
-    peer.access().audit.write_of_peer(entry).await;
+    peer.access().audit.log_peer_request(entry).await;
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::privileged;
 use crate::core::access::secret_policy::SecretUse;
-use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
+use crate::core::cutover::server_order::{ServerCommand, ServerReply};
 use crate::core::cutover::state::Cutover;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -24,11 +24,11 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Maximum number of peers that try to reach a server concurrently.
-const ASKED_MAX: usize = 16;
+const PEERS_TO_ASK_MAX: usize = 16;
 /// Timeout for one request. It allows for a hanging login, which takes 5 s to fail.
-const ORDER_TIME_MAX: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for pinging the peer that served the previous request.
-const PING_TIME_MAX: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct RemoteServer<'a> {
     peer: &'a PeerHandle,
@@ -66,7 +66,7 @@ impl<'a> RemoteServer<'a> {
     /// # Errors
     /// No peer can reach the server. If the peers failed in different ways, an error from the server itself is preferred over a
     /// connectivity error.
-    pub(crate) async fn inspect(&mut self) -> Result<ServerAnswer, Fault> {
+    pub(crate) async fn inspect(&mut self) -> Result<ServerReply, Fault> {
         let mut verdicts = rank(self.spec, self.task, &self.peer.view().roster).verdicts;
         verdicts.retain(|verdict| !matches!(verdict.verdict, Outcome::Dead | Outcome::Excluded));
         let claim = self
@@ -77,7 +77,7 @@ impl<'a> RemoteServer<'a> {
             .and_then(|record| record.claim.clone())
             .unwrap_or_default();
         verdicts.sort_by_key(|verdict| verdict.peer != claim.owner && Some(&verdict.peer) != claim.source.as_ref());
-        let asked = verdicts.iter().take(ASKED_MAX);
+        let asked = verdicts.iter().take(PEERS_TO_ASK_MAX);
         let mut tries: FuturesUnordered<_> = asked
             .map(|verdict| async { (verdict.peer.clone(), self.inspect_through(&verdict.peer).await) })
             .collect();
@@ -95,23 +95,23 @@ impl<'a> RemoteServer<'a> {
         let telling = faults
             .into_iter()
             .min_by_key(|fault| (is_transient(fault), fault.code == ErrorCode::NoPeerForDatabase));
-        Err(telling.unwrap_or_else(|| self.unanswered("no live peer is allowed to connect to the database".to_owned())))
+        Err(telling.unwrap_or_else(|| self.no_response("no live peer is allowed to connect to the database".to_owned())))
     }
 
     /// Inspects the server through the peer `node`.
     ///
     /// # Errors
     /// That peer does not respond, or cannot reach the server.
-    pub(crate) async fn inspect_through(&self, node: &NodeId) -> Result<ServerAnswer, Fault> {
-        self.send(node, &ServerOrder::Inspect).await
+    pub(crate) async fn inspect_through(&self, node: &NodeId) -> Result<ServerReply, Fault> {
+        self.send(node, &ServerCommand::Inspect).await
     }
 
     /// Executes a request on the server through a single peer.
     ///
     /// # Errors
     /// The request failed. If the fault [`is_transient`], the request may nevertheless have been executed.
-    pub(crate) async fn ask(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
-        if !self.is_via_alive().await {
+    pub(crate) async fn ask(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
+        if !self.is_proxy_alive().await {
             self.inspect().await?;
         }
         let node = self.via.take().expect("a peer has just answered");
@@ -120,17 +120,17 @@ impl<'a> RemoteServer<'a> {
         Ok(answer)
     }
 
-    async fn is_via_alive(&self) -> bool {
+    async fn is_proxy_alive(&self) -> bool {
         let (me, Some(node)) = (self.peer.me(), &self.via) else {
             return false;
         };
-        me.is_self(node) || me.ask(node, &Request::Ping, PING_TIME_MAX).await.is_some()
+        me.is_self(node) || me.request(node, &Request::Ping, PING_TIMEOUT).await.is_some()
     }
 
-    async fn send(&self, node: &NodeId, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
+    async fn send(&self, node: &NodeId, order: &ServerCommand) -> Result<ServerReply, Fault> {
         let (job, server) = (self.spec.name.clone(), self.server.clone());
         let response = if self.peer.me().is_self(node) {
-            let answered = timeout(ORDER_TIME_MAX, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
+            let answered = timeout(REQUEST_TIMEOUT, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
             if let Ok(answered) = answered {
                 return answered;
             }
@@ -139,7 +139,7 @@ impl<'a> RemoteServer<'a> {
             let (is_source, order) = (self.task == Task::Source, Json::new(order.clone()));
             self.peer
                 .me()
-                .ask(
+                .request(
                     node,
                     &Request::OrderServer {
                         job,
@@ -147,18 +147,18 @@ impl<'a> RemoteServer<'a> {
                         server,
                         order,
                     },
-                    ORDER_TIME_MAX,
+                    REQUEST_TIMEOUT,
                 )
                 .await
         };
         match response {
             Some(Response::ServerOrdered { answer }) => Ok(answer.into_inner()),
             Some(Response::Refused { fault }) => Err(fault.into_inner()),
-            _ => Err(self.unanswered(format!("no answer through peer {}", name_of(&self.peer.view().roster, node)))),
+            _ => Err(self.no_response(format!("no answer through peer {}", name_of(&self.peer.view().roster, node)))),
         }
     }
 
-    fn unanswered(&self, found: String) -> Fault {
+    fn no_response(&self, found: String) -> Fault {
         let object = format!("database of the {} task of job {}", self.task.as_str(), self.spec.name);
         Fault::new(
             ErrorCode::NoPeerForDatabase,
@@ -181,8 +181,8 @@ pub(crate) async fn answer(
     job: &JobName,
     task: Task,
     server: Option<&(String, u16)>,
-    order: &ServerOrder,
-) -> Result<ServerAnswer, Fault> {
+    order: &ServerCommand,
+) -> Result<ServerReply, Fault> {
     // Prefer the spec stored with the cut-over, because a cut-over continues even if its job is purged.
     let running = peer
         .jobs()
@@ -200,10 +200,10 @@ pub(crate) async fn answer(
     };
     let carried_out = async {
         credentials::permit(&spec, task)?;
-        if *order != ServerOrder::Inspect {
+        if *order != ServerCommand::Inspect {
             credentials::permit_use(spec.database(task), SecretUse::Switch)?;
         }
-        cutover::carry_out(&ReplicaSet::new(servers).choose().await?, spec.sink.meta_schema(), order).await
+        cutover::run_command(&ReplicaSet::new(servers).choose().await?, spec.sink.meta_schema(), order).await
     };
     carried_out.await.map_err(|error| error.fault())
 }

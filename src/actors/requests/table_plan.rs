@@ -7,44 +7,44 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::check::table_plan::TablesPlan;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
 use crate::core::member::name_of;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::mysql::stages::prerequisites;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for listing the tables through the source's peer. Below the 10 s command timeout.
-const PLAN_TIME_MAX: Duration = Duration::from_secs(6);
+const PLAN_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns the tables that a job currently selects, as read by the highest-ranked peer for its source task.
 pub(crate) async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
     let roster = me.roster().borrow().clone();
-    let placed = Placed::of(spec, &roster, None, None);
+    let placed = JobRankings::new(spec, &roster, None, None);
     let Some((peer, _)) = placed.source.eligible.first() else {
         return unknown(spec, "no peer may run the source");
     };
     let name = name_of(&roster, peer);
-    match timeout(PLAN_TIME_MAX, ask(me, peer, spec)).await {
+    match timeout(PLAN_TIMEOUT, ask(me, peer, spec)).await {
         Ok(Some(plan)) => plan,
         Ok(None) => unknown(spec, &format!("peer {name} did not answer")),
         Err(_) => unknown(
             spec,
-            &format!("no answer through peer {name} within {} s", PLAN_TIME_MAX.as_secs()),
+            &format!("no answer through peer {name} within {} s", PLAN_TIMEOUT.as_secs()),
         ),
     }
 }
 
 /// Returns the tables that a job selects on its source. If the source cannot be queried, returns the tables that the job's spec
 /// names explicitly.
-pub(crate) async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<Own> {
+pub(crate) async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<JobTableInfo> {
     let own = planned_tables(me, spec).await.own;
-    if own.is_empty() { Own::named(spec) } else { own }
+    if own.is_empty() { JobTableInfo::named(spec) } else { own }
 }
 
 async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPlan> {
@@ -54,7 +54,7 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
     let question = Request::PlanTables {
         spec: Json::new(spec.clone()),
     };
-    match me.endpoint().ask(me.address_of(peer)?, &question).await.ok()? {
+    match me.endpoint().request(me.address_of(peer)?, &question).await.ok()? {
         Response::TablesPlanned { plan } => Some(plan.into_inner()),
         _ => None,
     }

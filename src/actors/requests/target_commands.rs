@@ -17,17 +17,17 @@ use crate::core::ids::{Epoch, JobId, JobInstanceId};
 use crate::core::job::record::{Claim, JobRecord};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::fence::FenceRow;
-use crate::core::ownership::fence::{AcquireRequest, EndedOwner};
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner};
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
 
 /// Timeout for a command on the target. It leaves time for the job table writes within the 10 s command timeout. The timeout can
 /// be exceeded if the old owner's session has a large transaction to roll back when it is killed. The command must then be
 /// repeated.
-const TARGET_TIME_MAX: Duration = Duration::from_secs(6);
+const TARGET_TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OrderError {
+pub(crate) enum TargetCommandError {
     /// The target returned an error, or is unreachable from this peer.
     #[error(transparent)]
     Target(#[from] Fault),
@@ -41,11 +41,11 @@ pub(crate) enum OrderError {
 ///
 /// # Errors
 /// The target is unreachable or returns an error, or the epoch could not be written to the job table.
-pub(crate) async fn shut_target(
+pub(crate) async fn fence_target(
     peer: &PeerHandle,
     record: &JobRecord,
     sink: &SinkSpec,
-) -> Result<Option<EndedOwner>, OrderError> {
+) -> Result<Option<EvictedOwner>, TargetCommandError> {
     let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
     let shut = async {
         let target = TargetOwnership(sink);
@@ -55,7 +55,7 @@ pub(crate) async fn shut_target(
         }
         Ok(ended)
     };
-    let Some(ended) = in_time(sink, shut).await? else {
+    let Some(ended) = with_timeout(sink, shut).await? else {
         return Ok(None);
     };
     // Publish the new epoch as a released claim. A peer can take over the job only after it has received this claim, because it
@@ -93,16 +93,16 @@ pub(crate) async fn adopt_in_target(
     job: JobId,
     instance: JobInstanceId,
     sink: &SinkSpec,
-) -> Result<Option<EndedOwner>, OrderError> {
-    Ok(in_time(sink, TargetOwnership(sink).adopt(&acquire_request(peer.me(), job, instance))).await?)
+) -> Result<Option<EvictedOwner>, TargetCommandError> {
+    Ok(with_timeout(sink, TargetOwnership(sink).adopt(&acquire_request(peer.me(), job, instance))).await?)
 }
 
 /// Reads the job's fence from the target. Returns `None` if no cluster has ever acquired it.
 ///
 /// # Errors
 /// The target is unreachable from this peer, or returns an error.
-pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<FenceRow>, OrderError> {
-    Ok(in_time(sink, TargetOwnership(sink).inspect(job)).await?)
+pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<FenceRow>, TargetCommandError> {
+    Ok(with_timeout(sink, TargetOwnership(sink).inspect(job)).await?)
 }
 
 /// Fences out the owner of a job that is not in this job table, and deletes the job's progress.
@@ -110,14 +110,14 @@ pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<Fe
 /// # Errors
 /// The target is unreachable from this peer, or returns an error.
 pub(crate) async fn forget(job: &JobId, sink: &SinkSpec) -> Result<(), Fault> {
-    in_time(sink, TargetOwnership(sink).purge(job)).await.map(drop)
+    with_timeout(sink, TargetOwnership(sink).purge(job)).await.map(drop)
 }
 
 /// Deletes the job's metadata rows on the target, including those of earlier incarnations. Returns false if there were none.
 ///
 /// # Errors
 /// The target is unreachable from this peer, or returns an error.
-pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, OrderError> {
+pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, TargetCommandError> {
     let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
     let forget = async {
         let target = TargetOwnership(sink);
@@ -127,7 +127,7 @@ pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &S
         }
         Ok(forgot)
     };
-    Ok(in_time(sink, forget).await?)
+    Ok(with_timeout(sink, forget).await?)
 }
 
 fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> AcquireRequest {
@@ -143,13 +143,13 @@ fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> Acq
     }
 }
 
-async fn in_time<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    timeout(TARGET_TIME_MAX, order).await.unwrap_or_else(|_| {
+async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+    timeout(TARGET_TIMEOUT, order).await.unwrap_or_else(|_| {
         let endpoint = sink.endpoint();
         Err(Error::TimedOut {
             address: format!("{}:{}", endpoint.host, endpoint.port),
             operation: "run the command",
-            limit: TARGET_TIME_MAX,
+            limit: TARGET_TIMEOUT,
         }
         .fault())
     })

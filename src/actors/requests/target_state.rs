@@ -15,7 +15,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
 use crate::flow::sink::OwnershipStore;
 use crate::wire::json::Json;
@@ -23,11 +23,11 @@ use crate::wire::message::{Request, Response};
 
 /// Timeout for inspecting the target. It is well below the 10 s command timeout, to leave time for asking other peers if the
 /// target is unreachable from here.
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the other peers, which are asked concurrently.
-const OTHERS_TIME_MAX: Duration = Duration::from_secs(4);
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of peers to ask when this peer cannot reach the target.
-const ASKED_MAX: usize = 5;
+const PEERS_TO_ASK_MAX: usize = 5;
 
 /// Returns the job's state as stored on its target.
 ///
@@ -39,13 +39,13 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
         Err(fault) => fault,
     };
     let roster = me.roster().borrow().clone();
-    let eligible = Placed::of(spec, &roster, None, None).sink.eligible;
-    let others = eligible.into_iter().filter(|(id, _)| !me.is_self(id)).take(ASKED_MAX);
+    let eligible = JobRankings::new(spec, &roster, None, None).sink.eligible;
+    let others = eligible.into_iter().filter(|(id, _)| !me.is_self(id)).take(PEERS_TO_ASK_MAX);
     let question = &Request::InspectTarget {
         job: record.name.clone(),
     };
     let answers = others.map(|(id, _)| async move {
-        match timeout(OTHERS_TIME_MAX, me.endpoint().ask(me.address_of(&id)?, question)).await {
+        match timeout(OTHERS_TIMEOUT, me.endpoint().request(me.address_of(&id)?, question)).await {
             Ok(Ok(Response::TargetSeen { inspection })) => Some(inspection.into_inner()),
             // That peer does not reach the target either.
             _ => None,
@@ -65,10 +65,10 @@ pub(crate) async fn answer(record: &JobRecord, spec: &JobSpec) -> Response {
 
 async fn inspect_locally(spec: &JobSpec, name: JobName, incarnation: Incarnation) -> Result<TargetInspection, Fault> {
     let job = JobId { name, incarnation };
-    match timeout(INSPECTION_TIME_MAX, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
+    match timeout(INSPECTION_TIMEOUT, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
         Ok(Err(error)) => Err(fault(&job.name.0, error.found)),
-        Err(_) => Err(fault(&job.name.0, format!("no answer within {INSPECTION_TIME_MAX:?}"))),
+        Err(_) => Err(fault(&job.name.0, format!("no answer within {INSPECTION_TIMEOUT:?}"))),
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) fn spawn_for_job(
 ) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         if AssertUnwindSafe(work).catch_unwind().await.is_err() {
-            COMPONENT_FAILURES.of(component).increment(1);
+            COMPONENT_FAILURES.with_label(component).increment(1);
             tracing::error!(component, %job, "a background task of a job panicked and will be restarted");
         }
     }))

@@ -88,7 +88,7 @@ impl RootState {
         if self.is_stopping() {
             return self.set(&child.name, ComponentState::Stopped);
         }
-        COMPONENT_FAILURES.of(&child.name).increment(1);
+        COMPONENT_FAILURES.with_label(&child.name).increment(1);
         let delay = child.failures.record(child.restart.is_some(), child.started_at.elapsed());
         let Some((delay, start)) = delay.zip(child.restart) else {
             error!(

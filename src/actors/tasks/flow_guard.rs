@@ -12,7 +12,7 @@ use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 
 /// How long a cancelled flow may take to finish its current commit and release the fence.
-pub(crate) const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to a running flow. Dropping it aborts the flow.
 pub(crate) struct FlowGuard {
@@ -33,7 +33,7 @@ impl FlowGuard {
             let abort = flow.abort_handle();
             let lingered = async {
                 token.cancelled().await;
-                tokio::time::sleep(STOP_TIME_MAX).await;
+                tokio::time::sleep(STOP_TIMEOUT).await;
             };
             tokio::pin!(flow);
             let joined = tokio::select! {
@@ -56,7 +56,7 @@ impl FlowGuard {
         }
     }
 
-    /// Asks the flow to stop gracefully. The `ended` callback runs within [`STOP_TIME_MAX`].
+    /// Asks the flow to stop gracefully. The `ended` callback runs within [`STOP_TIMEOUT`].
     pub(crate) fn stop(&self) {
         self.stop.cancel();
     }

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn each_link_is_its_own_and_the_own_datacenter_has_none() {
+    fn only_remote_datacenters_get_rate_limits() {
         let links = LinkLimits {
             others: capped(1000),
             named: [("beijing".to_owned(), capped(5))].into(),

@@ -12,9 +12,9 @@ use tracing::info;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
-use crate::actors::tasks::better_placed::better_placed;
+use crate::actors::tasks::better_placed::find_better_peer;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
-use crate::actors::tasks::source_choice::{source_chooser, source_leaver};
+use crate::actors::tasks::source_choice::{source_chooser, source_monitor};
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
 use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
@@ -111,12 +111,12 @@ impl LocalSink {
                 .map(|_| last.as_ref().map(|last| last.applied.clone()).unwrap_or_default()),
             restarts: start.restarts,
             skips: start.skips.clone(),
-            conflict_order: start.conflict_order.clone(),
+            resolve_request: start.resolve_request.clone(),
             rivals: start.rivals.clone(),
             endpoint: me.endpoint().clone(),
-            leave_source: source_leaver(choose_source.clone(), live_out.clone(), me.roster()),
+            leave_source: source_monitor(choose_source.clone(), live_out.clone(), me.roster()),
             choose_source,
-            better_placed: better_placed(live_out.clone(), me),
+            find_better_peer: find_better_peer(live_out.clone(), me),
             events: events_in,
             status: status_in,
             window_bytes: me.window_bytes(),
@@ -134,7 +134,7 @@ impl LocalSink {
         let (actor, _) = TaskActor::spawn_linked(None, task, (flow, stop), tasks.get_cell()).await?;
         if let Some(old) = &old {
             let newest = old.errors.last().map_or("none", |error| error.class.as_str());
-            TASK_RESTARTS.of(newest).increment(1);
+            TASK_RESTARTS.with_label(newest).increment(1);
         }
         let (errors, starts) = old.map_or_else(Default::default, |old| (old.errors, old.starts));
         Ok(Self {
@@ -175,10 +175,10 @@ impl LocalSink {
     /// job table can show that progress while the job is not running. Returns `None` if this run never owned the target or has
     /// nothing new to report.
     pub(crate) fn ended(&mut self, now_ms: u64) -> Option<Claim> {
-        self.follow_status();
+        self.updated_claim();
         self.actor = None;
         let claim = self.claim.as_mut()?;
-        let last = Box::new(LastProgress::of(&self.status.borrow(), now_ms)?);
+        let last = Box::new(LastProgress::new(&self.status.borrow(), now_ms)?);
         claim.last = Some(last.clone());
         claim.rewrites += 1;
         self.last = Some(last);
@@ -187,7 +187,7 @@ impl LocalSink {
 
     /// Returns an updated claim to publish in two cases. One is that the job has just made its first commit. The other is that
     /// this sink now reports its own progress, so the previous sink's progress is removed from the claim.
-    pub(crate) fn follow_status(&mut self) -> Option<Claim> {
+    pub(crate) fn updated_claim(&mut self) -> Option<Claim> {
         let (claim, status) = (self.claim.as_mut().filter(|_| self.actor.is_some())?, self.status.borrow());
         let has_begun = claim.began.is_none() && status.phase != SinkPhase::Starting;
         let is_measured = claim.last.is_some() && !status.read.is_empty();
@@ -209,7 +209,7 @@ impl LocalSink {
     }
 
     /// Keeps an error for `peer status`.
-    pub(crate) fn remember(&mut self, report: ErrorReport) {
+    pub(crate) fn record_error(&mut self, report: ErrorReport) {
         report.add_to(&mut self.errors);
         let superfluous = self.errors.len().saturating_sub(ERRORS_MAX);
         self.errors.drain(..superfluous);
@@ -259,7 +259,7 @@ impl LocalSink {
     pub(crate) fn publish_brief(&mut self, me: &PeerContext) {
         let brief = self
             .is_running()
-            .then(|| TaskBrief::of(self.start.job.incarnation, &self.status.borrow(), self.errors.last()));
+            .then(|| TaskBrief::new(self.start.job.incarnation, &self.status.borrow(), self.errors.last()));
         if brief == self.published {
             return;
         }

@@ -7,9 +7,9 @@ use tokio::sync::watch;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
-use crate::core::check::circular::Rivals;
+use crate::core::check::circular::PrecedingJobs;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, SinkSpec};
@@ -17,7 +17,7 @@ use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::SinkEvent;
-use crate::gossip::Leaving;
+use crate::gossip::Departure;
 use crate::mysql::stages::source_flow::SourceArgs;
 
 /// Identifies the subscription that a source task serves. A subscription with a greater id for the same job replaces the task.
@@ -50,9 +50,9 @@ pub struct StartSink {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
-    pub conflict_order: Option<ConflictOrder>,
+    pub resolve_request: Option<ResolveRequest>,
     /// Other jobs in the job table that may conflict with this one and keep it from running.
-    pub rivals: Rivals,
+    pub rivals: PrecedingJobs,
 }
 
 impl StartSink {
@@ -133,7 +133,7 @@ pub enum TasksMsg {
     /// From `peer`: stop all tasks.
     StopAll {
         /// The kind of shutdown. For a restart, the claims are kept so that other peers do not take over the sinks.
-        leaving: Leaving,
+        leaving: Departure,
         /// Notified once all tasks have stopped.
         reply: RpcReplyPort<()>,
     },

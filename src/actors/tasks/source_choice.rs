@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
-use crate::core::placement::ranking::{Circumstances, Outcome, rank_with};
+use crate::core::placement::ranking::{Outcome, RankContext, rank_with};
 use crate::flow::sink::task::{ChooseSource, LeaveSource, SourcePeer};
 
 /// Returns a function that chooses the highest-ranked eligible peer for the job's current spec. Peers in its `avoid` argument
@@ -18,10 +18,10 @@ pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch:
     Arc::new(move |avoid: &[NodeId]| {
         let (spec, roster) = (spec.borrow().clone(), roster.borrow().clone());
         // `other` is the peer that runs the job's sink. That is this peer, because only the sink's owner chooses a source.
-        let now = Circumstances {
+        let now = RankContext {
             avoid,
             other: roster.iter().find(|member| member.is_self),
-            ..Circumstances::default()
+            ..RankContext::default()
         };
         let ranking = rank_with(&spec, Task::Source, &roster, now);
         let chosen = ranking.eligible.iter().find_map(|(id, _)| {
@@ -34,13 +34,13 @@ pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch:
                 addr,
             })
         });
-        chosen.ok_or_else(|| ranking.why_nobody(Task::Source))
+        chosen.ok_or_else(|| ranking.unplaced_reason(Task::Source))
     })
 }
 
 /// Returns a function that monitors the chosen source peer. Its future completes when the source task should move, because that
 /// peer is draining or no longer meets the constraints. The task moves only if `choose` offers an alternative.
-pub(crate) fn source_leaver(
+pub(crate) fn source_monitor(
     choose: ChooseSource,
     spec: watch::Receiver<Arc<JobSpec>>,
     roster: watch::Receiver<Arc<Roster>>,
@@ -49,7 +49,7 @@ pub(crate) fn source_leaver(
         let (choose, mut spec, mut roster) = (choose.clone(), spec.clone(), roster.clone());
         Box::pin(async move {
             loop {
-                let had_better_go = had_better_go(&spec.borrow_and_update(), &roster.borrow_and_update(), &source);
+                let had_better_go = should_move(&spec.borrow_and_update(), &roster.borrow_and_update(), &source);
                 if had_better_go && choose(&[]).is_ok() {
                     return;
                 }
@@ -66,11 +66,11 @@ pub(crate) fn source_leaver(
     })
 }
 
-fn had_better_go(spec: &JobSpec, roster: &Roster, source: &NodeId) -> bool {
-    let now = Circumstances {
+fn should_move(spec: &JobSpec, roster: &Roster, source: &NodeId) -> bool {
+    let now = RankContext {
         running: Some(source),
         other: roster.iter().find(|member| member.is_self),
-        ..Circumstances::default()
+        ..RankContext::default()
     };
     let verdicts = rank_with(spec, Task::Source, roster, now).verdicts;
     let mut own = verdicts.iter().filter(|verdict| verdict.peer == *source);
@@ -116,30 +116,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_source_leaves_a_draining_peer_as_soon_as_there_is_another() {
+    async fn source_moves_off_draining_peer() {
         let (sender, seen) = watch::channel(roster(false));
         let (_text, known) = watch::channel(text(&[]));
-        let mut leaves = source_leaver(choose(true), known, seen)(NodeId("id-a".into()));
+        let mut leaves = source_monitor(choose(true), known, seen)(NodeId("id-a".into()));
         assert_eq!((&mut leaves).now_or_never(), None, "it works and may stay");
         sender.send_replace(roster(true));
         assert_eq!(leaves.now_or_never(), Some(()));
     }
 
     #[tokio::test]
-    async fn a_source_stays_on_a_draining_peer_when_nobody_else_may_have_it() {
+    async fn source_stays_on_last_eligible_peer() {
         let (_sender, seen) = watch::channel(roster(true));
         let (_text, known) = watch::channel(text(&[]));
         assert_eq!(
-            source_leaver(choose(false), known, seen)(NodeId("id-a".into())).now_or_never(),
+            source_monitor(choose(false), known, seen)(NodeId("id-a".into())).now_or_never(),
             None
         );
     }
 
     #[tokio::test]
-    async fn a_source_leaves_a_peer_that_an_edit_of_the_job_excludes_and_no_other() {
+    async fn source_moves_only_if_edit_excludes_its_peer() {
         let (_sender, seen) = watch::channel(roster(false));
         let (edits, known) = watch::channel(text(&["shanghai"]));
-        let mut leaves = source_leaver(choose(true), known, seen)(NodeId("id-a".into()));
+        let mut leaves = source_monitor(choose(true), known, seen)(NodeId("id-a".into()));
         assert_eq!((&mut leaves).now_or_never(), None);
         edits.send_replace(text(&["shanghai", "beijing"]));
         assert_eq!((&mut leaves).now_or_never(), None, "it may still run there");

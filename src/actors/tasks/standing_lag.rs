@@ -12,12 +12,12 @@ use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
 
 /// One gauge for each job that is not running and last ran here.
 #[derive(Default)]
-pub(crate) struct StandingLags(BTreeMap<JobName, GaugeGuard>);
+pub(crate) struct IdleLagGauges(BTreeMap<JobName, GaugeGuard>);
 
-impl StandingLags {
+impl IdleLagGauges {
     /// Updates the lag gauge of each job that is not running, as of `now_ms`. Drops a job's gauge if the job is running, was
     /// purged, or belongs to another peer. `runs` returns whether a job's sink runs on this peer.
-    pub(crate) fn follow<'a>(
+    pub(crate) fn update<'a>(
         &mut self,
         records: impl Iterator<Item = &'a JobRecord>,
         me: &NodeId,
@@ -26,11 +26,11 @@ impl StandingLags {
     ) {
         let mut standing = BTreeMap::new();
         for record in records {
-            let Some(lag_ms) = standing_lag_ms(record, me, now_ms).filter(|_| !runs(&record.name)) else {
+            let Some(lag_ms) = idle_lag_ms(record, me, now_ms).filter(|_| !runs(&record.name)) else {
                 continue;
             };
             let known = self.0.remove(&record.name);
-            let gauge = known.unwrap_or_else(|| APPLIER_LAG.of(&task_label(&record.name)));
+            let gauge = known.unwrap_or_else(|| APPLIER_LAG.with_label(&task_label(&record.name)));
             gauge.set(lag_ms as f64 / 1000.0);
             standing.insert(record.name.clone(), gauge);
         }
@@ -40,7 +40,7 @@ impl StandingLags {
 
 /// Returns the lag of a job that is not running. `None` if another peer ran the job last, if the job is done or purged, or if its
 /// lag was never known.
-fn standing_lag_ms(record: &JobRecord, me: &NodeId, now_ms: u64) -> Option<u64> {
+fn idle_lag_ms(record: &JobRecord, me: &NodeId, now_ms: u64) -> Option<u64> {
     record.claim.as_ref().filter(|claim| claim.owner == *me)?;
     Some(record.last_progress()?.lag_ms(now_ms))
 }
@@ -53,7 +53,7 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[test]
-    fn the_lag_of_a_job_that_stands_grows_in_the_metrics_of_the_peer_that_had_it() {
+    fn stopped_job_lag_grows_on_last_owner() {
         let me = NodeId("me".into());
         let last = LastProgress {
             at_ms: 1_000,
@@ -72,9 +72,9 @@ mod tests {
         };
         let (recorder, rendered) = Metrics::detached();
         metrics::with_local_recorder(&recorder, || {
-            let mut lags = StandingLags::default();
+            let mut lags = IdleLagGauges::default();
             let mut shown = |owner: &str, now_ms, runs: bool| {
-                lags.follow([record(owner)].iter(), &me, now_ms, |_| runs);
+                lags.update([record(owner)].iter(), &me, now_ms, |_| runs);
                 let text = rendered.render();
                 let line = text.lines().find(|line| line.starts_with("peer_applier_lag_seconds{"));
                 line.and_then(|line| line.rsplit(' ').next()).unwrap_or("absent").to_owned()

@@ -12,7 +12,7 @@ use crate::core::job::spec::SinkSpec;
 use crate::flow::sink::OwnershipStore;
 
 /// Timeout for cleaning up one target.
-const TIME_MAX: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fences off the job's owner and deletes the job's metadata rows on the target, unless another cluster has adopted them.
 pub(crate) async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: ClusterId) {
@@ -23,7 +23,7 @@ pub(crate) async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: Cluster
             _ => Ok(false),
         }
     };
-    match timeout(TIME_MAX, cleaning).await {
+    match timeout(TIMEOUT, cleaning).await {
         Ok(Ok(false)) => info!(job = %job, "the target has no saved progress for this cluster"),
         Ok(Ok(true)) => info!(job = %job, "progress was removed from the target"),
         Ok(Err(fault)) => warn!(job = %job, error = %fault.found, "cannot remove the job's progress from the target"),

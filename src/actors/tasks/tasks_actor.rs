@@ -19,7 +19,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
 use crate::actors::tasks::local_sink::LocalSink;
 use crate::actors::tasks::message::{StartSink, SubscriptionId, TasksMsg};
-use crate::actors::tasks::standing_lag::StandingLags;
+use crate::actors::tasks::standing_lag::IdleLagGauges;
 use crate::actors::tasks::target_cleanup::clean_target;
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
 use crate::core::disposition::Disposition;
@@ -32,7 +32,7 @@ use crate::core::member::TaskCounts;
 use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::SinkEvent;
-use crate::gossip::keys::{Fact, Leaving};
+use crate::gossip::keys::{Departure, Fact};
 use crate::mysql::stages::source_flow::{self, SourceArgs};
 
 /// Interval at which task status changes are published by gossip. A shorter interval keeps `peer jobs` on other peers more
@@ -52,8 +52,8 @@ pub(crate) struct TasksState {
     sinks: BTreeMap<JobName, LocalSink>,
     sources: BTreeMap<JobName, LocalSource>,
     published_counts: TaskCounts,
-    standing_lags: StandingLags,
-    stopping: Option<(Leaving, RpcReplyPort<()>)>,
+    idle_lags: IdleLagGauges,
+    stopping: Option<(Departure, RpcReplyPort<()>)>,
     cleaning: TaskTracker,
 }
 
@@ -158,7 +158,7 @@ impl TasksState {
             SinkEvent::SourceFailed { node, error } => {
                 let report = error.report(self.me.wall_text());
                 warn!(job = %job, peer = %node, error = %report.text, "source failed, will retry");
-                return sink.remember(report);
+                return sink.record_error(report);
             }
         };
         self.claim(&job.name, claim);
@@ -179,7 +179,7 @@ impl TasksState {
             (Some(report), _) => warn!(job = %job, error = %report.text, "sink task ended, will retry"),
         }
         if let Some(report) = report.clone().filter(|_| disposition != Some(Disposition::Superseded)) {
-            sink.remember(report);
+            sink.record_error(report);
         }
         // Publish the final progress only after an error other than losing the fence. A peer that lost the fence must not update
         // the claim. After a clean stop, the progress is published when the claim is released below.
@@ -191,7 +191,7 @@ impl TasksState {
         let is_restart = self
             .stopping
             .as_ref()
-            .is_some_and(|(leaving, _)| *leaving == Leaving::Restart);
+            .is_some_and(|(leaving, _)| *leaving == Departure::Restart);
         if disposition.is_none() && !is_restart {
             self.release_claim(job, None);
         }
@@ -200,7 +200,7 @@ impl TasksState {
             disposition,
             report,
         });
-        self.answer_when_stopped();
+        self.reply_if_stopped();
     }
 
     /// Releases this peer's claim, so that other peers can take over without waiting. `known` is the claim in the job table; it
@@ -226,7 +226,7 @@ impl TasksState {
             Err(error) => warn!(job = %subscription.job, error = %error,
                 "source task ended; the sink task decides whether to retry"),
         }
-        self.answer_when_stopped();
+        self.reply_if_stopped();
     }
 
     fn claim(&self, job: &JobName, claim: Claim) {
@@ -256,14 +256,14 @@ impl TasksState {
         }
         let table = self.jobs.view();
         let (sinks, now_ms) = (&self.sinks, self.me.wall_ms());
-        self.standing_lags
-            .follow(table.records().map(AsRef::as_ref), self.me.node(), now_ms, |job| {
+        self.idle_lags
+            .update(table.records().map(AsRef::as_ref), self.me.node(), now_ms, |job| {
                 sinks.get(job).is_some_and(LocalSink::is_running)
             });
         let mut claims = Vec::new();
         for (job, sink) in &mut self.sinks {
             sink.publish_brief(&self.me);
-            claims.extend(sink.follow_status().map(|claim| (job.clone(), claim)));
+            claims.extend(sink.updated_claim().map(|claim| (job.clone(), claim)));
         }
         for (job, claim) in claims {
             self.claim(&job, claim);
@@ -290,7 +290,7 @@ impl TasksState {
         })
     }
 
-    fn stop_all(&mut self, leaving: Leaving, reply: RpcReplyPort<()>) {
+    fn stop_all(&mut self, leaving: Departure, reply: RpcReplyPort<()>) {
         self.stopping = Some((leaving, reply));
         let jobs: Vec<JobName> = self.sinks.keys().cloned().collect();
         for job in jobs {
@@ -299,14 +299,14 @@ impl TasksState {
         for source in self.sources.values() {
             let _ = source.actor.cast(TaskActorMsg::Stop);
         }
-        self.answer_when_stopped();
+        self.reply_if_stopped();
     }
 
     fn is_idle(&self) -> bool {
         self.sources.is_empty() && !self.sinks.values().any(LocalSink::is_running)
     }
 
-    fn answer_when_stopped(&mut self) {
+    fn reply_if_stopped(&mut self) {
         if self.is_idle()
             && let Some((_, reply)) = self.stopping.take()
         {
@@ -353,7 +353,7 @@ impl Actor for Tasks {
             sinks: BTreeMap::new(),
             sources: BTreeMap::new(),
             published_counts: TaskCounts::default(),
-            standing_lags: StandingLags::default(),
+            idle_lags: IdleLagGauges::default(),
             stopping: None,
             cleaning: TaskTracker::new(),
         })

@@ -18,8 +18,8 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::actors::verify::repair::name_rows;
-use crate::actors::verify::runs::{Verifications, applied, begin, copies, sink_status, spec_of};
+use crate::actors::verify::repair::report_handler;
+use crate::actors::verify::runs::{Verifications, applied, begin, recopy_detector, sink_status, spec_of};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkPhase;
@@ -30,7 +30,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::{
     ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
 };
-use crate::core::verify::report::{NAMED_MAX, VerifyOrder, VerifyReport};
+use crate::core::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
 use crate::flow::error::FlowError;
 use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
@@ -41,12 +41,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between a row's change and its comparison. It gives further changes to the same row time to reach the target.
 const DELAY: Duration = Duration::from_secs(5);
 /// Interval at which the table definitions are reloaded.
-const TABLES_EVERY: Duration = Duration::from_secs(60);
+const TABLES_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval at which the progress of the full comparison is saved on the target. It bounds the work that is repeated after an
 /// interruption.
-const KEEP_EVERY: Duration = Duration::from_secs(60);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying after a failure.
-const TRY_PAUSE: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Minimum rate of the full comparison, in rows per second.
 const RATE_MIN: u64 = 10;
 /// Maximum number of differing rows that are tracked.
@@ -70,7 +70,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
         running.retain(|job, (version, task)| (wanted.get(job) == Some(version) && !task.is_finished()) || forget(&peer, job));
         for (job, version) in wanted {
             if !running.contains_key(&job)
-                && let Some(comparison) = Continuous::of(&peer, &job)
+                && let Some(comparison) = ContinuousVerifier::new(&peer, &job)
             {
                 let task = spawn_for_job("continuous-verification", job.name.clone(), comparison.run());
                 running.insert(job, (version, task));
@@ -90,13 +90,13 @@ fn wanted_version(peer: &PeerHandle, job: &JobId) -> Option<u64> {
 
 /// Removes the result of a stopped verification from the job's status.
 fn forget(peer: &PeerHandle, job: &JobId) -> bool {
-    if let Some(feed) = peer.me().verify_feeds().of(job) {
+    if let Some(feed) = peer.me().verify_feeds().get(job) {
         feed.clear();
     }
     false
 }
 
-struct Continuous {
+struct ContinuousVerifier {
     peer: PeerHandle,
     job: JobId,
     spec: JobSpec,
@@ -107,17 +107,17 @@ struct Continuous {
     differed_at: watch::Sender<Option<Instant>>,
 }
 
-impl Continuous {
+impl ContinuousVerifier {
     /// Creates the verification for a job. Returns `None` if the job's spec cannot be parsed or does not enable it, or if this
     /// machine may not write to the job's target.
-    fn of(peer: &PeerHandle, job: &JobId) -> Option<Self> {
+    fn new(peer: &PeerHandle, job: &JobId) -> Option<Self> {
         let spec = spec_of(peer.jobs().view().get(&job.name)?).ok()?;
         credentials::permit(&spec, Task::Sink).ok()?;
         Some(Self {
             peer: peer.clone(),
             job: job.clone(),
             limits: spec.verify?,
-            target: Ownership::of(spec.sink.as_mysql()?),
+            target: Ownership::new(spec.sink.as_mysql()?),
             known: watch::Sender::default(),
             differed_at: watch::Sender::default(),
             spec,
@@ -125,23 +125,23 @@ impl Continuous {
     }
 
     async fn run(self) {
-        tokio::join!(self.compare_changes(), self.compare_all(), self.tell_what_is_known());
+        tokio::join!(self.compare_changes(), self.compare_all(), self.republish_results());
     }
 
     /// Republishes the current results periodically, because a restart of the job's sink resets the status that it publishes.
-    async fn tell_what_is_known(&self) {
+    async fn republish_results(&self) {
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             polls.tick().await;
             let now_ms = self.peer.wall_ms();
-            self.tell(|report| self.known.borrow().tell(report, now_ms));
+            self.update_report(|report| self.known.borrow().copy_into(report, now_ms));
         }
     }
 
-    fn tell(&self, change: impl FnOnce(&mut ContinuousReport)) {
-        if let Some(feed) = self.peer.me().verify_feeds().of(&self.job) {
-            feed.tell(change);
+    fn update_report(&self, change: impl FnOnce(&mut ContinuousReport)) {
+        if let Some(feed) = self.peer.me().verify_feeds().get(&self.job) {
+            feed.update_report(change);
         }
     }
 
@@ -159,8 +159,8 @@ impl Continuous {
             digesters: verifications.digesters(),
             ask_source: verifications.ask_source(&self.peer, &self.spec),
             applied: applied(&self.peer, &self.job),
-            is_copied_again: copies(&self.target, &self.job, copy),
-            settle: name_rows(),
+            is_copied_again: recopy_detector(&self.target, &self.job, copy),
+            settle: report_handler(),
             report,
         }
     }
@@ -168,9 +168,9 @@ impl Continuous {
     /// Loads the tables that can currently be compared.
     async fn known_tables(&self) -> Result<KnownTables, Redactable> {
         let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.message())?;
-        let order = VerifyOrder {
+        let order = VerifyRequest {
             limit: Some(NAMED_MAX),
-            ..VerifyOrder::default()
+            ..VerifyRequest::default()
         };
         let (tables, report) = begin(&self.peer, &self.spec, tables, &copy, order, None)
             .await
@@ -190,7 +190,7 @@ impl Continuous {
         let mut known = KnownTables::default();
         loop {
             polls.tick().await;
-            let Some(feed) = self.peer.me().verify_feeds().of(&self.job) else {
+            let Some(feed) = self.peer.me().verify_feeds().get(&self.job) else {
                 continue;
             };
             feed.set_rate(self.limits.rows_per_s);
@@ -199,7 +199,7 @@ impl Continuous {
             if due.is_empty() || !self.is_streaming().await {
                 continue;
             }
-            let is_fresh = known.read_at.is_none_or(|at| at.elapsed() >= TABLES_EVERY);
+            let is_fresh = known.read_at.is_none_or(|at| at.elapsed() >= TABLES_INTERVAL);
             let compared = async {
                 if is_fresh {
                     known = self.known_tables().await?;
@@ -207,8 +207,8 @@ impl Continuous {
                 self.compare_due(&known, due).await.map_err(|error| error.message())
             };
             match compared.await {
-                Ok(rows) => self.tell(|report| {
-                    self.known.borrow().tell(report, self.peer.wall_ms());
+                Ok(rows) => self.update_report(|report| {
+                    self.known.borrow().copy_into(report, self.peer.wall_ms());
                     report.changed.compared += rows;
                     report.changed.compared_at = Some(self.peer.wall_text());
                     report.reason = None;
@@ -217,8 +217,8 @@ impl Continuous {
                 Err(_) if !is_fresh => known.read_at = None,
                 Err(reason) => {
                     known.read_at = None;
-                    self.tell(|report| report.reason = Some(reason));
-                    sleep(TRY_PAUSE).await;
+                    self.update_report(|report| report.reason = Some(reason));
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -276,7 +276,12 @@ impl Continuous {
     async fn next_proof(&self) -> VerifyReport {
         loop {
             sleep(POLL_INTERVAL).await;
-            let offered = self.peer.me().verify_feeds().of(&self.job).and_then(|feed| feed.take_proof());
+            let offered = self
+                .peer
+                .me()
+                .verify_feeds()
+                .get(&self.job)
+                .and_then(|feed| feed.take_proof());
             if let Some((proof, started_at)) = offered
                 && self.differed_at.borrow().is_none_or(|at| at < started_at)
             {
@@ -298,8 +303,8 @@ impl Continuous {
             }
             if let Err(reason) = self.compare_once(state).await {
                 warn!(job = %self.job, %reason, "the full comparison will resume later");
-                self.tell(|report| report.reason = Some(reason));
-                sleep(TRY_PAUSE).await;
+                self.update_report(|report| report.reason = Some(reason));
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -310,8 +315,8 @@ impl Continuous {
                 // Treat state that cannot be parsed as missing. Another program version may have written it.
                 Ok(text) => return text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default(),
                 Err(error) => {
-                    self.tell(|report| report.reason = Some(error.message()));
-                    sleep(TRY_PAUSE).await;
+                    self.update_report(|report| report.reason = Some(error.message()));
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -325,10 +330,10 @@ impl Continuous {
         let seconds = (self.limits.full_pass_ms / 1000).max(1);
         // Read 20% faster than needed to finish within the configured period, because the row estimate may be too low.
         let rate = (estimate * 6 / 5 / seconds).clamp(RATE_MIN, self.limits.rows_per_s);
-        let order = VerifyOrder {
+        let order = VerifyRequest {
             one_of: 1,
             rows_per_s: rate,
-            ..VerifyOrder::default()
+            ..VerifyRequest::default()
         };
         let is_new = state.pass.is_done || state.started_ms == 0;
         if is_new {
@@ -342,7 +347,7 @@ impl Continuous {
         info!(job = %self.job, rows = estimate, rate, is_new, "full comparison started");
         let (sender, found) = watch::channel(report);
         let mut comparing = std::pin::pin!(comparison::run(self.args(tables, copy, sender)));
-        let (mut polls, mut keeps) = (interval(POLL_INTERVAL), interval(KEEP_EVERY));
+        let (mut polls, mut keeps) = (interval(POLL_INTERVAL), interval(SAVE_INTERVAL));
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counted = found.borrow().differences();
         let mut note_differences = |report: &VerifyReport| {
@@ -356,7 +361,7 @@ impl Continuous {
                 _ = polls.tick() => {
                     let seen = found.borrow().clone();
                     note_differences(&seen);
-                    self.tell(|report| report.pass = Some(PassProgress {
+                    self.update_report(|report| report.pass = Some(PassProgress {
                         rows: seen.rows(),
                         rows_estimate: estimate,
                         differences: seen.differences(),
@@ -365,14 +370,14 @@ impl Continuous {
                 }
                 _ = keeps.tick() => {
                     state.pass = found.borrow().clone();
-                    self.keep(state).await;
+                    self.save(state).await;
                 }
             }
         };
         state.pass = found.borrow().clone();
         note_differences(&state.pass);
         if let Err(error) = ended {
-            self.keep(state).await;
+            self.save(state).await;
             return Err(error.message());
         }
         self.end_pass(state).await;
@@ -382,7 +387,7 @@ impl Continuous {
     /// Stores and publishes the result of `state.pass`.
     async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
-        let result = PassResult::of(&state.pass, self.peer.wall_text(), self.peer.wall_ms());
+        let result = PassResult::new(&state.pass, self.peer.wall_text(), self.peer.wall_ms());
         info!(
             job = %self.job,
             rows = result.rows,
@@ -391,18 +396,18 @@ impl Continuous {
             "full comparison finished"
         );
         state.last_pass = Some(result);
-        self.keep(state).await;
+        self.save(state).await;
         self.known.send_modify(|known| known.last_pass.clone_from(&state.last_pass));
-        self.tell(|report| {
-            self.known.borrow().tell(report, self.peer.wall_ms());
+        self.update_report(|report| {
+            self.known.borrow().copy_into(report, self.peer.wall_ms());
             report.pass = None;
             report.reason = None;
         });
     }
 
-    async fn keep(&self, state: &ContinuousState) {
+    async fn save(&self, state: &ContinuousState) {
         let text = serde_json::to_string(state).expect("a report has only text keys");
-        if let Err(error) = self.target.keep_report(&self.job, ReportKind::Continuous, &text).await {
+        if let Err(error) = self.target.save_report(&self.job, ReportKind::Continuous, &text).await {
             warn!(job = %self.job, %error, "cannot save the progress of the full comparison on the target");
         }
     }

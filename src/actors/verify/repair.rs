@@ -16,33 +16,33 @@ use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
 use crate::core::row::change::{Key, Row};
 use crate::core::table::schema::TableSchema;
-use crate::core::verify::question::{KEYS_MAX, RowsAnswer, RowsQuestion};
+use crate::core::verify::question::{KEYS_MAX, RowsRequest, RowsResponse};
 use crate::core::verify::report::Repair;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::verify::comparison::{AskSource, RowIdentity, RowOutcome, SettleRows, WrongRow, rows_of};
+use crate::mysql::verify::comparison::{DifferingRow, QuerySource, RowHandler, RowIdentity, RowOutcome, rows_of};
 use crate::mysql::verify::row_repair::{RepairSql, RowRepair};
 
 /// How long repaired rows may stay locked while they are re-read from the source. It must be below the job's lock wait timeout of
 /// two seconds, because the job may be waiting to write the same rows.
-const CONFIRM_TIME_MAX: Duration = Duration::from_millis(1500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum length of a repair statement that is included in a report.
 const STATEMENT_BYTES_MAX: usize = 4000;
 
 /// Returns a row handler that only reports the differing columns, and writes nothing.
-pub(super) fn name_rows() -> SettleRows {
+pub(super) fn report_handler() -> RowHandler {
     Arc::new(|table, wrong, _| {
         Box::pin(async move {
             let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
-            wrong.iter().map(|row| described(&sql, row, Repair::No)).collect()
+            wrong.iter().map(|row| describe_row(&sql, row, Repair::No)).collect()
         })
     })
 }
 
 /// Returns a row handler that can repair rows on the target. If another peer takes over the job, that peer kills the handler's
 /// connection, which stops the repair.
-pub(super) fn settle_rows(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_source: AskSource) -> SettleRows {
+pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_source: QuerySource) -> RowHandler {
     let (peer, job, sink) = (peer.clone(), job.clone(), sink.clone());
     Arc::new(move |table, wrong, repair| {
         let (peer, job, sink, ask_source) = (peer.clone(), job.clone(), sink.clone(), ask_source.clone());
@@ -50,7 +50,7 @@ pub(super) fn settle_rows(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_
             let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
             let mut outcomes = wrong
                 .iter()
-                .map(|row| described(&sql, row, repair))
+                .map(|row| describe_row(&sql, row, repair))
                 .collect::<Result<Vec<_>, _>>()?;
             if repair == Repair::Apply && !wrong.is_empty() {
                 let status = sink_status(&peer, &job.name).await.ok_or(NOT_HERE)?;
@@ -70,7 +70,7 @@ pub(super) fn settle_rows(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_
 }
 
 /// Builds the report entry for a differing row, before any repair is written.
-fn described(sql: &RepairSql, row: &WrongRow, repair: Repair) -> Result<RowOutcome, FlowError> {
+fn describe_row(sql: &RepairSql, row: &DifferingRow, repair: Repair) -> Result<RowOutcome, FlowError> {
     if !row.is_named {
         return Ok(RowOutcome::default());
     }
@@ -82,8 +82,8 @@ fn described(sql: &RepairSql, row: &WrongRow, repair: Repair) -> Result<RowOutco
             let row = row.source.as_ref().or(row.target.as_ref());
             Some(match source.cmp(target) {
                 std::cmp::Ordering::Equal => String::new(),
-                std::cmp::Ordering::Greater => times(sql.text((None, row))?, source - target),
-                std::cmp::Ordering::Less => times(sql.text((row, None))?, target - source),
+                std::cmp::Ordering::Greater => repeated(sql.text((None, row))?, source - target),
+                std::cmp::Ordering::Less => repeated(sql.text((row, None))?, target - source),
             })
         }
     };
@@ -92,12 +92,12 @@ fn described(sql: &RepairSql, row: &WrongRow, repair: Repair) -> Result<RowOutco
             RowIdentity::Key(_) => sql.differences(pair),
             RowIdentity::Alike { .. } => Vec::new(),
         },
-        statement: statement.map(shown),
+        statement: statement.map(display_statement),
         is_written: false,
     })
 }
 
-fn times(statement: String, rows: u64) -> String {
+fn repeated(statement: String, rows: u64) -> String {
     if rows == 1 {
         statement
     } else {
@@ -107,7 +107,7 @@ fn times(statement: String, rows: u64) -> String {
 
 /// Returns the statement for display, unless it is too long. It is never truncated, because a partial statement would be unsafe
 /// to run.
-fn shown(statement: String) -> String {
+fn display_statement(statement: String) -> String {
     if statement.len() <= STATEMENT_BYTES_MAX {
         return statement;
     }
@@ -118,38 +118,38 @@ fn shown(statement: String) -> String {
 }
 
 /// The outcome of a repair transaction. Only `Written` means that rows were changed.
-enum Tried {
+enum RepairOutcome {
     Written,
     /// A row on the target or the source has changed since it was compared.
     Changed,
     /// The job is copying the table again, and will write the rows itself.
     CopiedAgain,
-    /// The source did not respond within `CONFIRM_TIME_MAX`.
+    /// The source did not respond within `CONFIRM_TIMEOUT`.
     Unconfirmed,
 }
 
 struct RepairWriter<'a> {
     rows: RowRepair,
-    ask_source: AskSource,
+    ask_source: QuerySource,
     table: Arc<TableSchema>,
-    wrong: &'a [WrongRow],
+    wrong: &'a [DifferingRow],
 }
 
 impl RepairWriter<'_> {
     async fn write_all(&mut self, outcomes: &mut [RowOutcome]) -> Result<(), FlowError> {
-        let all: Vec<usize> = (0..self.wrong.len()).filter(|at| self.wrong[*at].is_open()).collect();
+        let all: Vec<usize> = (0..self.wrong.len()).filter(|at| self.wrong[*at].needs_repair()).collect();
         // In a keyless table each row needs its own search, so rows are repaired one at a time.
         let rows = if self.table.key.is_some() { KEYS_MAX } else { 1 };
         let mut open: Vec<Vec<usize>> = all.chunks(rows).rev().map(<[usize]>::to_vec).collect();
         while let Some(mut some) = open.pop() {
             let failure = match self.write(&some).await {
-                Ok(Tried::Written) => {
+                Ok(RepairOutcome::Written) => {
                     some.iter().for_each(|at| outcomes[*at].is_written = true);
                     continue;
                 }
-                Ok(Tried::Unconfirmed) => continue,
-                Ok(Tried::CopiedAgain) => return Ok(()),
-                Ok(Tried::Changed) => None,
+                Ok(RepairOutcome::Unconfirmed) => continue,
+                Ok(RepairOutcome::CopiedAgain) => return Ok(()),
+                Ok(RepairOutcome::Changed) => None,
                 Err(error) if error.disposition() == Disposition::Superseded => return Err(error),
                 Err(error) if error.database_error().is_some_and(Error::is_connection_gone) => return Err(error),
                 // Any other error may be caused by a single row, so continue in order to repair the other rows.
@@ -167,13 +167,13 @@ impl RepairWriter<'_> {
 
     /// Writes the given rows, and commits only if they are unchanged on the source. The rows stay locked in the meantime, so any
     /// later source change is applied after the repair and is not overwritten by it.
-    async fn write(&mut self, some: &[usize]) -> Result<Tried, FlowError> {
+    async fn write(&mut self, some: &[usize]) -> Result<RepairOutcome, FlowError> {
         let Some(first) = some.first().map(|at| &self.wrong[*at]) else {
-            return Ok(Tried::Written);
+            return Ok(RepairOutcome::Written);
         };
         if !self.rows.is_copied().await? {
             self.rows.rollback().await?;
-            return Ok(Tried::CopiedAgain);
+            return Ok(RepairOutcome::CopiedAgain);
         }
         let is_as_compared = match (&first.identity, first.target.as_ref().or(first.source.as_ref())) {
             (RowIdentity::Alike { source, target, .. }, Some(row)) => self.rows.write_count(row, *target, *source).await?,
@@ -185,27 +185,27 @@ impl RepairWriter<'_> {
             }
         };
         if !is_as_compared {
-            return Ok(Tried::Changed);
+            return Ok(RepairOutcome::Changed);
         }
         let question = match &first.identity {
-            RowIdentity::Alike { digest, .. } => RowsQuestion::Alike(digest.clone()),
-            RowIdentity::Key(_) => RowsQuestion::Contents(some.iter().filter_map(|at| self.wrong[*at].key().cloned()).collect()),
+            RowIdentity::Alike { digest, .. } => RowsRequest::Alike(digest.clone()),
+            RowIdentity::Key(_) => RowsRequest::Contents(some.iter().filter_map(|at| self.wrong[*at].key().cloned()).collect()),
         };
-        let confirmed = timeout(CONFIRM_TIME_MAX, (self.ask_source)(self.table.clone(), question)).await;
+        let confirmed = timeout(CONFIRM_TIMEOUT, (self.ask_source)(self.table.clone(), question)).await;
         let tried = match confirmed {
-            Ok(Ok(answer)) if self.is_unchanged(some, &answer)? => Tried::Written,
-            Ok(Ok(_)) => Tried::Changed,
-            Ok(Err(_)) | Err(_) => Tried::Unconfirmed,
+            Ok(Ok(answer)) if self.is_unchanged(some, &answer)? => RepairOutcome::Written,
+            Ok(Ok(_)) => RepairOutcome::Changed,
+            Ok(Err(_)) | Err(_) => RepairOutcome::Unconfirmed,
         };
         match tried {
-            Tried::Written => self.rows.commit().await?,
-            Tried::Changed | Tried::CopiedAgain | Tried::Unconfirmed => self.rows.rollback().await?,
+            RepairOutcome::Written => self.rows.commit().await?,
+            RepairOutcome::Changed | RepairOutcome::CopiedAgain | RepairOutcome::Unconfirmed => self.rows.rollback().await?,
         }
         Ok(tried)
     }
 
     /// Returns whether the source's current rows (`answer`) are identical to the rows that were just written to the target.
-    fn is_unchanged(&self, some: &[usize], answer: &RowsAnswer) -> Result<bool, FlowError> {
+    fn is_unchanged(&self, some: &[usize], answer: &RowsResponse) -> Result<bool, FlowError> {
         if let [at] = some
             && let RowIdentity::Alike { source, .. } = &self.wrong[*at].identity
         {
@@ -219,7 +219,7 @@ impl RepairWriter<'_> {
     }
 }
 
-impl WrongRow {
+impl DifferingRow {
     fn key(&self) -> Option<&Key> {
         match &self.identity {
             RowIdentity::Key(key) => Some(key),
@@ -228,7 +228,7 @@ impl WrongRow {
     }
 
     /// Returns whether the row still needs to be repaired.
-    fn is_open(&self) -> bool {
+    fn needs_repair(&self) -> bool {
         match &self.identity {
             RowIdentity::Key(_) => self.source != self.target,
             RowIdentity::Alike { source, target, .. } => source != target,

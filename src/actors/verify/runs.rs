@@ -14,9 +14,9 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
-use crate::actors::verify::repair::settle_rows;
+use crate::actors::verify::repair::repair_handler;
 use crate::core::alert::verdict::VerifyVerdict;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -26,11 +26,11 @@ use crate::core::job::register::Register;
 use crate::core::job::spec::address;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task};
 use crate::core::job::status::SinkStatus;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::verify::question::{RowsAnswer, RowsQuestion};
-use crate::core::verify::report::{Repair, TableResult, VerifyOrder, VerifyReport};
+use crate::core::verify::question::{RowsRequest, RowsResponse};
+use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::credentials;
@@ -40,17 +40,17 @@ use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::session;
 use crate::mysql::source::tables;
-use crate::mysql::verify::comparison::{self, AppliedNow, AskSource, IsCopiedAgain, VerifyArgs};
+use crate::mysql::verify::comparison::{self, GetApplied, IsCopiedAgain, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for the response from the sink's peer. Below the 10 s command timeout.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for one digest request to the source.
-const DIGEST_TIME_MAX: Duration = Duration::from_secs(300);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval at which the report is saved on the target. It bounds the work that is repeated after an interruption.
-const KEEP_EVERY: Duration = Duration::from_secs(5);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) const NOT_HERE: FlowError = FlowError::Ended {
     while_: "both sides were being compared, because the job no longer runs on this peer",
@@ -80,7 +80,7 @@ impl Comparison {
     fn current_report(&self) -> VerifyReport {
         let so_far = self.report.borrow().clone();
         if self.is_running() {
-            return so_far.of_progress();
+            return so_far.progress_only();
         }
         self.report.borrow().clone()
     }
@@ -96,12 +96,12 @@ impl Verifications {
         &self,
         peer: &PeerHandle,
         record: &JobRecord,
-        order: Option<VerifyOrder>,
+        order: Option<VerifyRequest>,
     ) -> Result<Option<VerifyReport>, Fault> {
         let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
         if claim.is_none() && order.is_none() && !is_finished(record) {
             // The job has no owner, but any peer can read the last report, because it is stored on the target.
-            return self.answer_here(peer, record, order).await;
+            return self.handle_locally(peer, record, order).await;
         }
         let owner = match is_finished(record) {
             true => finished_owner(peer, record),
@@ -109,24 +109,24 @@ impl Verifications {
         };
         let owner = &owner.ok_or_else(|| not_running(&record.name))?;
         if peer.me().is_self(owner) {
-            return self.answer_here(peer, record, order).await;
+            return self.handle_locally(peer, record, order).await;
         }
         let question = Request::Verify {
             job: record.name.clone(),
             order: Json::new(order),
         };
         let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
-        match timeout(ANSWER_TIME_MAX, peer.me().endpoint().ask(address, &question)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.me().endpoint().request(address, &question)).await {
             Ok(Ok(Response::Verified { report })) => Ok(report.into_inner()),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
             _ => Err(not_running(&record.name)),
         }
     }
 
-    pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyOrder>) -> Response {
+    pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Response {
         let record = peer.jobs().view().get(job).cloned();
         let answered = match record {
-            Some(record) => self.answer_here(peer, &record, order).await,
+            Some(record) => self.handle_locally(peer, &record, order).await,
             None => Err(not_running(job)),
         };
         match answered {
@@ -151,9 +151,9 @@ impl Verifications {
         spec: &JobSpec,
         server: &(String, u16),
         table: &TableSchema,
-        rows: &RowsQuestion,
+        rows: &RowsRequest,
     ) -> Result<Response, Fault> {
-        Ok(match self.answer_about_source(spec, server, table, rows).await {
+        Ok(match self.read_source(spec, server, table, rows).await {
             Ok(answer) => Response::RowsDigested {
                 answer: Json::new(answer),
             },
@@ -164,35 +164,35 @@ impl Verifications {
         })
     }
 
-    async fn answer_about_source(
+    async fn read_source(
         &self,
         spec: &JobSpec,
         server: &(String, u16),
         table: &TableSchema,
-        rows: &RowsQuestion,
-    ) -> Result<RowsAnswer, Error> {
+        rows: &RowsRequest,
+    ) -> Result<RowsResponse, Error> {
         let server = spec.source.endpoint.at(server);
         credentials::permit(spec, Task::Source)?;
         credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
-        if *rows != RowsQuestion::TableNames {
+        if *rows != RowsRequest::TableNames {
             return self.digesters.answer(&server, table, rows).await;
         }
         let mut session = session::connect(&server).await?;
         let chosen = tables::chosen(&mut session, spec).await?.map_err(tables::first)?;
         let executed = positions::executed_in_every_form(&mut session).await?;
         session.close().await;
-        Ok(RowsAnswer {
+        Ok(RowsResponse {
             tables: chosen.into_iter().map(|table| table.name).collect(),
             executed,
-            ..RowsAnswer::default()
+            ..RowsResponse::default()
         })
     }
 
-    async fn answer_here(
+    async fn handle_locally(
         &self,
         peer: &PeerHandle,
         record: &JobRecord,
-        order: Option<VerifyOrder>,
+        order: Option<VerifyRequest>,
     ) -> Result<Option<VerifyReport>, Fault> {
         let job = record.job_id();
         let spec = spec_of(record)?;
@@ -203,7 +203,7 @@ impl Verifications {
                 let known = self.lock().get(&job).map(Comparison::current_report);
                 match known {
                     Some(report) => Ok(Some(report)),
-                    None => Ok(read_report(&Ownership::of(spec.require_mysql("`peer verify`")?), &job)
+                    None => Ok(read_report(&Ownership::new(spec.require_mysql("`peer verify`")?), &job)
                         .await?
                         .map(interrupted)),
                 }
@@ -211,7 +211,7 @@ impl Verifications {
         }
     }
 
-    async fn start(&self, peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyOrder) -> Result<VerifyReport, Fault> {
+    async fn start(&self, peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
         let _starting = self.starting.lock().await;
         let running = self
             .lock()
@@ -222,7 +222,7 @@ impl Verifications {
             if order.stop {
                 stop.cancel();
             } else if report.order != order {
-                return Err(is_running(&job.name));
+                return Err(already_running(&job.name));
             }
             return Ok(report);
         }
@@ -230,7 +230,7 @@ impl Verifications {
             return Err(not_running(&job.name));
         }
         let sink = spec.require_mysql("`peer verify`")?;
-        let target = Ownership::of(sink);
+        let target = Ownership::new(sink);
         let (tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
         let is_finished = peer.jobs().view().get(&job.name).is_some_and(|record| is_finished(record));
         if !is_comparable(peer, &job.name).await {
@@ -276,7 +276,7 @@ impl Verifications {
             tables,
             target: spec.sink.endpoint().clone(),
             digesters: self.digesters.clone(),
-            settle: settle_rows(peer, &job, sink, ask_source.clone()),
+            settle: repair_handler(peer, &job, sink, ask_source.clone()),
             ask_source,
             applied: if is_finished {
                 Arc::new(|| {
@@ -288,7 +288,7 @@ impl Verifications {
             } else {
                 applied(peer, &job)
             },
-            is_copied_again: copies(&target, &job, copy),
+            is_copied_again: recopy_detector(&target, &job, copy),
             report: sender.clone(),
         };
         info!(job = %job, tables = report.tables.len(), "comparison started");
@@ -306,7 +306,7 @@ impl Verifications {
 
     /// Returns a function that queries the source through a peer, which may be this one. The function uses the first peer that is
     /// eligible for the source task and can log in.
-    pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> AskSource {
+    pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
         let (peer, spec, known) = (peer.clone(), Arc::new(spec.clone()), self.clone());
         Arc::new(move |table, rows| {
             let (peer, spec, known) = (peer.clone(), Arc::clone(&spec), known.clone());
@@ -340,11 +340,11 @@ impl Verifications {
         spec: &JobSpec,
         server: (String, u16),
         table: &TableSchema,
-        rows: &RowsQuestion,
-    ) -> Result<RowsAnswer, FlowError> {
+        rows: &RowsRequest,
+    ) -> Result<RowsResponse, FlowError> {
         let me = peer.me();
         if me.is_self(source) {
-            return Ok(self.answer_about_source(spec, &server, table, rows).await?);
+            return Ok(self.read_source(spec, &server, table, rows).await?);
         }
         let question = Request::DigestRows {
             job: spec.name.clone(),
@@ -356,11 +356,11 @@ impl Verifications {
             while_: "both sides were being compared, because the peer that runs the source task is gone",
         };
         let answered = timeout(
-            DIGEST_TIME_MAX,
-            me.endpoint().ask(me.address_of(source).ok_or_else(gone)?, &question),
+            DIGEST_TIMEOUT,
+            me.endpoint().request(me.address_of(source).ok_or_else(gone)?, &question),
         )
         .await;
-        match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIME_MAX })?? {
+        match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIMEOUT })?? {
             Response::RowsDigested { answer } => Ok(answer.into_inner()),
             Response::Examined { report } => Err(report.into_inner().map_or_else(gone, |report| FlowError::Reported {
                 peer: source.clone(),
@@ -384,7 +384,7 @@ fn source_peers(peer: &PeerHandle, spec: &JobSpec) -> Vec<NodeId> {
         .view()
         .get(&spec.name)
         .and_then(|record| record.claim.as_ref()?.source.clone());
-    let mut eligible = Placed::of(spec, &peer.view().roster, None, None).source.eligible;
+    let mut eligible = JobRankings::new(spec, &peer.view().roster, None, None).source.eligible;
     eligible.sort_by_key(|(id, _)| Some(id) != last.as_ref());
     eligible.into_iter().map(|(id, _)| id).collect()
 }
@@ -399,7 +399,7 @@ fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
     let view = peer.view();
     let best = || {
         Some(
-            Placed::of(&record.job_spec()?, &view.roster, None, None)
+            JobRankings::new(&record.job_spec()?, &view.roster, None, None)
                 .sink
                 .eligible
                 .first()?
@@ -433,7 +433,7 @@ async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Resul
         let known = BTreeSet::from_iter(target.tables(job).await?.0.into_iter().map(|table| table.name));
         Ok::<_, FlowError>(Vec::from_iter(selected.into_iter().filter(|name| !known.contains(name))))
     };
-    let selected = ask_source(first, RowsQuestion::TableNames).await?;
+    let selected = ask_source(first, RowsRequest::TableNames).await?;
     let mut missing = unknown(selected.tables).await?;
     if !missing.is_empty() {
         comparison::await_applied(&applied, &selected.executed).await?;
@@ -468,7 +468,7 @@ pub(super) async fn begin(
     spec: &JobSpec,
     tables: Vec<TableSchema>,
     copy: &[CopyRow],
-    order: VerifyOrder,
+    order: VerifyRequest,
     before: Option<VerifyReport>,
 ) -> Result<(Vec<Arc<TableSchema>>, VerifyReport), Fault> {
     if let Some(unknown) = order
@@ -486,7 +486,7 @@ pub(super) async fn begin(
     }
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
-    let own = Vec::from_iter(tables.iter().map(|table| Own::of_table(table)));
+    let own = Vec::from_iter(tables.iter().map(|table| JobTableInfo::from_table(table)));
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
     let shared = BTreeSet::from_iter(
@@ -507,7 +507,7 @@ pub(super) async fn begin(
             .all(|row| row.table != table.name || row.is_done && !row.lacks_indexes);
         TableResult {
             target: table.on_target().name.to_string(),
-            left_out: left_out(
+            left_out: exclusion_reason(
                 table,
                 is_copied,
                 shared.contains(&table.target_name().to_string().to_lowercase()),
@@ -532,7 +532,7 @@ pub(super) async fn begin(
 
 /// Returns why a table is excluded from the comparison, or `None` if its rows must match. `is_shared` is true if another job also
 /// writes to the table.
-fn left_out(table: &TableSchema, is_copied: bool, is_shared: bool) -> Option<&'static str> {
+fn exclusion_reason(table: &TableSchema, is_copied: bool, is_shared: bool) -> Option<&'static str> {
     let map = table.map.as_ref();
     if !is_copied {
         Some("the table is still being copied")
@@ -558,7 +558,7 @@ async fn run(
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
     let mut comparing = std::pin::pin!(compare_all(args, &target, job));
-    let mut ticks = interval(KEEP_EVERY);
+    let mut ticks = interval(SAVE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = loop {
         tokio::select! {
@@ -582,7 +582,7 @@ async fn run(
         reason: ended.as_ref().err().map(FlowError::message),
         ..report.borrow().clone()
     };
-    if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().of(job), started_at)
+    if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().get(job), started_at)
         && last.proves_equal()
     {
         feed.offer_proof(last.clone(), started_at);
@@ -613,7 +613,7 @@ async fn publish_verdict(peer: &PeerHandle, job: &JobId, report: &watch::Receive
 /// Saves the report on the target, and returns whether that succeeded.
 async fn store_report(target: &Ownership, job: &JobId, report: &VerifyReport) -> bool {
     let text = serde_json::to_string(report).expect("a report has only text keys");
-    let kept = target.keep_report(job, ReportKind::Asked, &text).await;
+    let kept = target.save_report(job, ReportKind::Asked, &text).await;
     if let Err(error) = &kept {
         warn!(job = %job, %error, "cannot save the comparison report on the target");
     }
@@ -635,14 +635,14 @@ fn interrupted(mut report: VerifyReport) -> VerifyReport {
     report
 }
 
-pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> AppliedNow {
+pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
     let (feeds, job) = (peer.me().verify_feeds().clone(), job.clone());
-    Arc::new(move || feeds.of(&job).map(|feed| feed.applied()))
+    Arc::new(move || feeds.get(&job).map(|feed| feed.applied()))
 }
 
 /// Returns a function that checks whether a table has been copied again since the comparison began. `before` is the copy state at
 /// that time.
-pub(super) fn copies(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsCopiedAgain {
+pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsCopiedAgain {
     let (target, job, before) = (target.clone(), job.clone(), Arc::new(before));
     Arc::new(move |table: TableName| {
         let (target, job, before) = (target.clone(), job.clone(), before.clone());
@@ -687,7 +687,7 @@ fn not_running(job: &JobName) -> Fault {
     )
 }
 
-fn is_running(job: &JobName) -> Fault {
+fn already_running(job: &JobName) -> Fault {
     Fault::new(
         ErrorCode::VerifyAlreadyRunning,
         format!("comparison of job {job}"),

@@ -20,10 +20,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::handle::PeerHandle;
 use crate::api::connection::ListenSocket;
-use crate::api::http::{self, RequestPlace, Served};
+use crate::api::http::{self, HttpState, RequestPermit};
 use crate::api::local_callers::LocalCallers;
 use crate::api::nomad::views::{NomadJob, NomadView};
-use crate::commands::Asking;
+use crate::commands::RequestContext;
 use crate::commands::arguments::JobText;
 use crate::commands::arguments::job_name;
 use crate::commands::arguments::note_lines;
@@ -34,7 +34,7 @@ use crate::commands::job::check;
 use crate::commands::job::holds::{Restart, Resume, Stop};
 use crate::commands::job::purge::Purge;
 use crate::commands::job::submit::Submit;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandAnswer};
 use crate::core::access::role::Role;
@@ -57,23 +57,23 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let runner = Arc::new(peer.clone());
-    let handler = move |State(served), Extension(asking), Extension(place), method: Method, uri: Uri, body: Bytes| async move {
+    let handler = move |State(served), Extension(context), Extension(slot), method: Method, uri: Uri, body: Bytes| async move {
         let query = Query::try_from_uri(&uri).map(|Query(query)| query).unwrap_or_default();
         let call = NomadCall {
             served,
             peer,
-            asking,
-            place,
+            context,
+            slot,
             query,
             body,
         };
         match call.answer(&method, uri.path()).await {
             Ok(Some(answer)) => Json(answer).into_response(),
             Ok(None) => (StatusCode::NOT_FOUND, not_found_text(uri.path())).into_response(),
-            Err(error) => http::refused(&error),
+            Err(error) => http::error_response(&error),
         }
     };
-    let routes = |served: Served| {
+    let routes = |served: HttpState| {
         served
             .guard(Router::new().fallback(handler), Router::new())
             .layer(from_fn(translate))
@@ -114,10 +114,10 @@ async fn translate(mut request: Request, next: Next) -> Response {
 }
 
 struct NomadCall {
-    served: Served,
+    served: HttpState,
     peer: PeerHandle,
-    asking: Asking,
-    place: RequestPlace,
+    context: RequestContext,
+    slot: RequestPermit,
     query: BTreeMap<String, String>,
     body: Bytes,
 }
@@ -125,10 +125,10 @@ struct NomadCall {
 impl NomadCall {
     /// Handles one request. Returns `None` if there is no such path or object.
     async fn answer(&self, method: &Method, path: &str) -> Result<Option<Value>, CommandError> {
-        Access::to_view(Role::Viewer, AccessScope::Jobs).check(&self.asking.caller, "Nomad's API")?;
+        Access::read(Role::Viewer, AccessScope::Jobs).check(&self.context.caller, "Nomad's API")?;
         let segments = Vec::from_iter(path.strip_prefix("/v1/").unwrap_or_default().trim_end_matches('/').split('/'));
         let prefix = self.query.get("prefix").map_or("", String::as_str);
-        let view = NomadView::of(&self.peer, &self.asking.caller);
+        let view = NomadView::new(&self.peer, &self.context.caller);
         Ok(match (method.as_str(), &segments[..]) {
             ("PUT" | "POST", ["jobs"]) => Some(self.register(&view).await?),
             ("PUT" | "POST", ["validate", "job"]) => Some(self.validate().await?),
@@ -162,7 +162,7 @@ impl NomadCall {
     /// Creates or updates a job, and starts it again if it was stopped or has failed.
     async fn register(&self, view: &NomadView) -> Result<Value, CommandError> {
         let (file, request) = (self.job_text()?, self.json());
-        Access::to_change(Role::Operator, AccessScope::Text).check(&self.asking.caller, "submit")?;
+        Access::write(Role::Operator, AccessScope::Text).check(&self.context.caller, "submit")?;
         let known = file
             .any_job_name()
             .await
@@ -193,16 +193,16 @@ impl NomadCall {
             unreachable!("a command has its own answer")
         };
         let name = JobName(submitted.name);
-        let record = living_job(&self.peer, &name)?;
+        let record = live_job(&self.peer, &name)?;
         let is_held = |kind: HoldKind| record.holds.values().any(|hold| hold.kind == kind);
         if is_held(HoldKind::Stop) {
-            self.run(Command::Resume(Resume::of(name.clone()))).await?;
+            self.run(Command::Resume(Resume::new(name.clone()))).await?;
         }
         if is_held(HoldKind::Failed) {
-            self.run(Command::Restart(Restart::of(name.clone()))).await?;
+            self.run(Command::Restart(Restart::new(name.clone()))).await?;
         }
         let mut warnings = check::lines(&submitted.warnings, WIDTH_DEFAULT);
-        if let Some(hold) = living_job(&self.peer, &name)?.holds.values().next() {
+        if let Some(hold) = live_job(&self.peer, &name)?.holds.values().next() {
             warnings.push_str(&format!(
                 "The job is not running ({}). See `peer status {name}`.\n",
                 hold.kind.as_str()
@@ -229,7 +229,7 @@ impl NomadCall {
     /// deleting it and submitting it again.
     async fn deregister(&self, view: &NomadView, id: &str) -> Result<Value, CommandError> {
         let job = job_name(id)?;
-        Access::to_change(Role::Operator, AccessScope::Job(&job)).check(&self.asking.caller, "stop")?;
+        Access::write(Role::Operator, AccessScope::Job(&job)).check(&self.context.caller, "stop")?;
         if view.job(id).is_some() {
             let hide = self.query.get("purge").is_some_and(|purge| purge == "true");
             self.run(Command::Stop(Stop { job, hide, fence: false })).await?;
@@ -244,7 +244,7 @@ impl NomadCall {
         let living = || {
             table
                 .records()
-                .filter(|record| record.is_alive() && self.asking.caller.covers(&record.name))
+                .filter(|record| record.is_alive() && self.context.caller.covers(&record.name))
         };
         let has_dtle_name = |record: &&Arc<JobRecord>| {
             record
@@ -277,7 +277,7 @@ impl NomadCall {
     }
 
     async fn run(&self, command: Command) -> Result<CommandAnswer, CommandError> {
-        self.served.run(self.asking.clone(), self.place.clone(), command).await
+        self.served.run(self.context.clone(), self.slot.clone(), command).await
     }
 
     fn job_text(&self) -> Result<JobText, CommandError> {
@@ -292,7 +292,7 @@ impl NomadCall {
                 "submit HCL with `nomad job run`, and TOML with `peer submit`",
             )
         };
-        text.map(JobText::of_text).ok_or_else(not_json)
+        text.map(JobText::from_text).ok_or_else(not_json)
     }
 
     fn json(&self) -> Value {

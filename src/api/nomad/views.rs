@@ -35,7 +35,7 @@ pub(super) struct NomadView {
 }
 
 impl NomadView {
-    pub(super) fn of(peer: &PeerHandle, caller: &Caller) -> Self {
+    pub(super) fn new(peer: &PeerHandle, caller: &Caller) -> Self {
         Self {
             table: peer.jobs().view(),
             cluster: peer.view(),
@@ -138,7 +138,7 @@ impl NomadJob<'_> {
         let spec = self.job.spec.as_ref();
         let mut job = spec.and_then(|spec| spec.imported.clone()).filter(Value::is_object).unwrap_or_else(|| {
             let group = |name: &str, config: Value| json!({ "Name": name, "Tasks": [{ "Name": name, "Driver": "peer", "Config": config }] });
-            let text = spec.map(|spec| JobFile::of(spec).render().0);
+            let text = spec.map(|spec| JobFile::new(spec).render().0);
             json!({ "TaskGroups": [group("src", json!({ "job.toml": text })), group("dest", json!({}))] })
         });
         self.add_state(&mut job);
@@ -222,7 +222,7 @@ impl NomadJob<'_> {
         match self.job.phase {
             JobPhase::Unplaced | JobPhase::Starting | JobPhase::Stalled => "pending",
             JobPhase::Copying | JobPhase::Streaming => "running",
-            JobPhase::Paused if self.job.ending_error().is_some() => "failed",
+            JobPhase::Paused if self.job.fatal_error().is_some() => "failed",
             JobPhase::Failed | JobPhase::Held => "failed",
             JobPhase::Paused | JobPhase::Stopped | JobPhase::Done => "complete",
         }

@@ -23,7 +23,7 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::Secret;
 use crate::core::job::spec::StartPoint;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::core::scope::selection::is_taken_only_by_name;
+use crate::core::scope::selection::needs_exact_name;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 use crate::mysql::source::tables;
@@ -109,13 +109,13 @@ impl CopySchema {
             },
             existing_table: self.existing_table.as_deref(),
             format: self.format.as_deref(),
-            ..NewJob::of(source, target)
+            ..NewJob::new(source, target)
         }
     }
 
     async fn copy(&self, mut source: DatabaseUrl, mut target: DatabaseUrl, is_json: bool) -> Result<u8, CommandError> {
-        let (source_password, source_uuid, tool_tables) = enter(&mut source, "source").await?;
-        let (target_password, target_uuid, _) = enter(&mut target, "target").await?;
+        let (source_password, source_uuid, tool_tables) = connect_url(&mut source, "source").await?;
+        let (target_password, target_uuid, _) = connect_url(&mut target, "target").await?;
         if source_uuid == target_uuid {
             return Err(CommandError::usage(
                 "target",
@@ -172,7 +172,7 @@ impl CopySchema {
 
 /// Logs in to the server, and adds the user name to `url`. Returns the password, the server's UUID (MySQL only), and the source
 /// tables that a job skips unless it names them explicitly.
-async fn enter(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword, String, Vec<String>), CommandError> {
+async fn connect_url(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword, String, Vec<String>), CommandError> {
     let policy = SecretPolicy::new([SecretUse::Read, SecretUse::Write], AllowedSchemas::default());
     let mut password = KnownPassword {
         text: String::new(),
@@ -189,7 +189,7 @@ async fn enter(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword, Stri
     let (database, mut session) = login::log_in(url, side).await?;
     let schema = url.path.as_deref().unwrap_or_default();
     let mut tool_tables = match side {
-        "source" => tables::all_of_schema(&mut session, schema)
+        "source" => tables::tables_in_schema(&mut session, schema)
             .await
             .map_err(|error| CommandError::failed(error.fault()))?,
         _ => Vec::new(),
@@ -207,7 +207,7 @@ async fn enter(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword, Stri
             "check the schema name and the account's SELECT privilege",
         )));
     }
-    tool_tables.retain(|table| is_taken_only_by_name(&TableName::new(schema, table)));
+    tool_tables.retain(|table| needs_exact_name(&TableName::new(schema, table)));
     let uuid = session.server_uuid().to_owned();
     session.close().await;
     if let Secret::Text(text) = database.password {

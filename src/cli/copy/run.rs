@@ -69,7 +69,7 @@ impl<'a> CopyRun<'a> {
             .rows
             .zip(copy.tables)
             .map(|(rows, tables)| format!("{} in {}", plural(rows, "row"), plural(tables, "table")));
-        self.say(&format!(
+        self.print_message(&format!(
             "Copied {} ({}).",
             counts.as_deref().unwrap_or("all tables"),
             duration_ms(began.elapsed().as_millis() as u64)
@@ -136,7 +136,7 @@ impl<'a> CopyRun<'a> {
         }
         self.print(logged.target.kind, &verdict, &result);
         if self.flags.follow {
-            self.say("Following changes until Ctrl-C.");
+            self.print_message("Following changes until Ctrl-C.");
             self.watch(&spec, logged.schema(), |_| false).await?;
         }
         Ok(0)
@@ -169,7 +169,7 @@ impl<'a> CopyRun<'a> {
                 error
             }),
             None => {
-                terminal::talk_line(&format!("Interrupted. {next}"));
+                terminal::eprint_line(&format!("Interrupted. {next}"));
                 Ok(CommandErrorKind::Interrupted.exit_code())
             }
         }
@@ -194,7 +194,7 @@ impl<'a> CopyRun<'a> {
                     "finish the copy without --follow, or add --restart",
                 ));
             }
-            self.say("Resuming the copy that an earlier run began.");
+            self.print_message("Resuming the copy that an earlier run began.");
             return self.submit_job(spec.clone(), true).await;
         }
         let refusal = match self.submit_job(logged, false).await {
@@ -212,7 +212,7 @@ impl<'a> CopyRun<'a> {
             Some(_) => "The comparison at the end shows whether the copy is exact.",
             None => "Otherwise, changes made during the copy may be missing, and this is not detected.",
         };
-        self.say(&format!(
+        self.print_message(&format!(
             "The binary log cannot be used{cause}, so the copy is exact only if the source is not being written. {effect}"
         ));
         Ok(spec)
@@ -220,7 +220,7 @@ impl<'a> CopyRun<'a> {
 
     async fn submit_job(&self, spec: JobSpec, adopt: bool) -> Result<JobSpec, CommandError> {
         let submit = Submit {
-            file: JobText::of_spec(spec.clone()),
+            file: JobText::from_spec(spec.clone()),
             adopt,
             ..Submit::default()
         };
@@ -248,7 +248,7 @@ impl<'a> CopyRun<'a> {
         submitted.warnings.retain(|check| !is_irrelevant(check.finding.id));
         check::lines(&submitted.warnings, WIDTH_DEFAULT)
             .lines()
-            .for_each(|line| self.progress.say(line));
+            .for_each(|line| self.progress.println(line));
         Ok(spec)
     }
 
@@ -270,14 +270,14 @@ impl<'a> CopyRun<'a> {
             }
             schema.clone_into(&mut status.name);
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
-                return Err(with_flags(CommandError::failed(watch::stuck(&status))));
+                return Err(with_flags(CommandError::failed(watch::stall_faults(&status))));
             }
             if let Some(error) = status
                 .errors
                 .first()
                 .filter(|error| reported.replace(error.code) != Some(error.code))
             {
-                self.say(&format!("Retrying after {} {}", error.code, error.text));
+                self.print_message(&format!("Retrying after {} {}", error.code, error.text));
             }
             self.progress.show(&status);
             Ok(ControlFlow::Continue(()))
@@ -301,7 +301,7 @@ impl<'a> CopyRun<'a> {
                 return Ok(ControlFlow::Break(view));
             }
             self.progress.show_step(&view.progress());
-            next = start.shown();
+            next = start.poll_command();
             Ok(ControlFlow::Continue(()))
         })
         .await
@@ -332,23 +332,24 @@ impl<'a> CopyRun<'a> {
         programs
             .created
             .iter()
-            .for_each(|object| self.say(&format!("Created {object}.")));
+            .for_each(|object| self.print_message(&format!("Created {object}.")));
         programs
             .skipped
             .iter()
-            .for_each(|object| self.say(&format!("Not created: {object}.")));
+            .for_each(|object| self.print_message(&format!("Not created: {object}.")));
         Ok(programs)
     }
 
-    fn say(&self, text: &str) {
-        self.progress.say(&wrapped(text, usize::from(WIDTH_DEFAULT) - 2).join("\n  "));
+    fn print_message(&self, text: &str) {
+        self.progress
+            .println(&wrapped(text, usize::from(WIDTH_DEFAULT) - 2).join("\n  "));
     }
 
     fn print(&self, target: UrlKind, text: &str, result: &serde_json::Value) {
         let text = if self.is_json { result.to_string() } else { text.to_owned() };
         match target {
-            UrlKind::Stdout => self.progress.say(&text),
-            UrlKind::Mysql | UrlKind::Kafka => self.progress.suspend(|| terminal::line(&text)),
+            UrlKind::Stdout => self.progress.println(&text),
+            UrlKind::Mysql | UrlKind::Kafka => self.progress.suspend(|| terminal::print_line(&text)),
         }
     }
 }

@@ -44,14 +44,14 @@ impl PeerCommand for Audit {
 
     fn access(&self) -> Access<'_> {
         let scope = self.job.as_ref().map_or(AccessScope::Jobs, AccessScope::Job);
-        Access::to_view(Role::Viewer, scope)
+        Access::read(Role::Viewer, scope)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<AuditView, CommandError> {
         // Synchronize first, because entries that other peers wrote in the last second may not have arrived yet.
         let reached = peer.access().exchange_with_all().await;
         let (caller, job) = (peer.caller().clone(), self.job);
-        let is_wanted = move |entry: &AuditEntry| entry.is_for(&caller) && (job.is_none() || entry.job == job);
+        let is_wanted = move |entry: &AuditEntry| entry.is_visible_to(&caller) && (job.is_none() || entry.job == job);
         let entries = peer
             .access()
             .audit
@@ -76,7 +76,7 @@ impl AnswerText for AuditView {
     fn text(&self, _: u16) -> String {
         let mut text = String::new();
         for entry in &self.entries {
-            put_entry(&mut text, entry);
+            write_entry(&mut text, entry);
         }
         if self.entries.is_empty() {
             text.push_str("nothing was changed or refused\n");
@@ -89,7 +89,7 @@ impl AnswerText for AuditView {
     }
 }
 
-fn put_entry(text: &mut String, entry: &AuditEntry) {
+fn write_entry(text: &mut String, entry: &AuditEntry) {
     let who = if entry.who.is_empty() { "somebody" } else { &entry.who };
     // The text shows whole seconds; the JSON has the full precision.
     let at = entry.at.split('.').next().unwrap_or_default().replace('T', " ");

@@ -45,7 +45,7 @@ impl PeerCommand for RevokePeer {
     const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/revoke").query()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<RevocationView, CommandError> {
@@ -130,7 +130,7 @@ impl RevokePeer {
             "a name from `peer members`",
             "use `--force` to revoke the name anyway",
         );
-        Err(error.or_meant(name, roster.iter().map(|member| member.name.as_str())))
+        Err(error.with_suggestion(name, roster.iter().map(|member| member.name.as_str())))
     }
 }
 

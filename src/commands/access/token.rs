@@ -20,7 +20,7 @@ use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::size::{parse_time, show_time};
+use crate::core::size::{format_time, parse_time};
 
 /// Manage access tokens for programs and other machines
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -117,18 +117,18 @@ impl PeerCommand for TokenCommand {
 
     fn access(&self) -> Access<'_> {
         match self.action {
-            TokenAction::List => Access::to_view(Role::Admin, AccessScope::Cluster),
-            TokenAction::Add(_) | TokenAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
+            TokenAction::List => Access::read(Role::Admin, AccessScope::Cluster),
+            TokenAction::Add(_) | TokenAction::Remove { .. } => Access::write(Role::Admin, AccessScope::Cluster),
         }
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         Some(match &self.action {
             TokenAction::List => "list".to_owned(),
             TokenAction::Add(new) => {
                 let end = new
                     .ttl
-                    .map(|seconds| format!(" --ttl {}", show_time(Duration::from_secs(seconds))));
+                    .map(|seconds| format!(" --ttl {}", format_time(Duration::from_secs(seconds))));
                 let end = end.unwrap_or_default();
                 format!("add {} --role {} --jobs {}{end}", new.name, new.role, new.jobs)
             }
@@ -145,8 +145,8 @@ impl PeerCommand for TokenCommand {
                 let table = tokens.table();
                 return Ok(TokensView {
                     tokens: table
-                        .living()
-                        .map(|(name, record)| TokenView::of(name, record, now))
+                        .active()
+                        .map(|(name, record)| TokenView::new(name, record, now))
                         .collect(),
                     ..TokensView::default()
                 });
@@ -159,7 +159,7 @@ impl PeerCommand for TokenCommand {
                     expires_at: add.ttl.map(|seconds| now.saturating_add(seconds)),
                 };
                 let added = tokens.change(|table| {
-                    table.forget_ended(now);
+                    table.prune_expired(now);
                     table.add(&add.name, &token, new, &author, &at).map(|()| true)
                 });
                 added.await.map_err(|error| refused(&add.name, error))?;
@@ -173,10 +173,10 @@ impl PeerCommand for TokenCommand {
         };
         let reached = peer.access().exchange_with_all().await;
         let table = tokens.table();
-        let record = table.living().find(|(living, _)| *living == name);
+        let record = table.active().find(|(living, _)| *living == name);
         Ok(TokensView {
             tokens: record
-                .map(|(name, record)| TokenView::of(name, record, now))
+                .map(|(name, record)| TokenView::new(name, record, now))
                 .into_iter()
                 .collect(),
             removed: token.is_none().then_some(name),
@@ -239,7 +239,7 @@ pub struct TokenView {
 }
 
 impl TokenView {
-    fn of(name: &str, record: &TokenRecord, now: u64) -> Self {
+    fn new(name: &str, record: &TokenRecord, now: u64) -> Self {
         Self {
             name: name.to_owned(),
             role: record.role,
@@ -253,7 +253,7 @@ impl TokenView {
 
 impl TokensView {
     /// Returns the message that reports a change. It does not include the token.
-    pub fn talk(&self) -> String {
+    pub fn change_message(&self) -> String {
         let mut text = match &self.removed {
             Some(name) => format!("token {name} is removed\n"),
             None => "this is the only time that the token is shown; store it where only its owner can read it\n".to_owned(),
@@ -276,10 +276,10 @@ impl TokensView {
 impl AnswerText for TokensView {
     fn text(&self, width: u16) -> String {
         if let Some(token) = &self.token {
-            return format!("{token}\n{}", self.talk());
+            return format!("{token}\n{}", self.change_message());
         }
         if self.removed.is_some() {
-            return self.talk();
+            return self.change_message();
         }
         if self.tokens.is_empty() {
             return "no tokens; create one with `peer token add NAME --role viewer`\n".to_owned();
@@ -289,8 +289,8 @@ impl AnswerText for TokensView {
                 None => "stays".to_owned(),
                 Some(0) => "expired".to_owned(),
                 // Round down to whole hours, which is precise enough for a distant expiry.
-                Some(seconds) if seconds > 7200 => format!("in {}", show_time(Duration::from_secs(seconds / 3600 * 3600))),
-                Some(seconds) => format!("in {}", show_time(Duration::from_secs(seconds))),
+                Some(seconds) if seconds > 7200 => format!("in {}", format_time(Duration::from_secs(seconds / 3600 * 3600))),
+                Some(seconds) => format!("in {}", format_time(Duration::from_secs(seconds))),
             };
             vec![
                 token.name.clone(),

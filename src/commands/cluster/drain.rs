@@ -31,7 +31,7 @@ impl PeerCommand for DrainPeer {
     const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/drain")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
@@ -53,7 +53,7 @@ impl PeerCommand for UndrainPeer {
     const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/undrain")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
@@ -63,7 +63,7 @@ impl PeerCommand for UndrainPeer {
 
 async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Result<PeerChangeView, CommandError> {
     let named = named_peer(peer, name)?;
-    let changed = peer.drain().set_at(&named.id, is_draining).await.map_err(unanswered)?;
+    let changed = peer.drain().set_at(&named.id, is_draining).await.map_err(no_response)?;
     let action = if is_draining { "drain" } else { "undrain" };
     Ok(PeerChangeView::new(named.name, named.id, action, changed))
 }
@@ -91,7 +91,7 @@ impl PeerCommand for LeaveCluster {
     ];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
     /// Returns as soon as the peer has accepted the request, without waiting for it to shut down.
@@ -103,13 +103,13 @@ impl PeerCommand for LeaveCluster {
             }
             None => (peer.name().to_owned(), peer.node().clone()),
         };
-        let changed = peer.drain().leave_at(&id, self.restart).await.map_err(unanswered)?;
+        let changed = peer.drain().leave_at(&id, self.restart).await.map_err(no_response)?;
         let action = if self.restart { "leave_for_restart" } else { "leave" };
         Ok(PeerChangeView::new(name, id, action, changed))
     }
 }
 
-fn unanswered(fault: Fault) -> CommandError {
+fn no_response(fault: Fault) -> CommandError {
     CommandError::new(CommandErrorKind::NotReady, fault)
 }
 
@@ -126,7 +126,7 @@ fn named_peer(peer: &PeerHandle, name: &str) -> Result<Member, CommandError> {
         ([one], _) => Ok((*one).clone()),
         ([], None) => {
             let names = view.roster.iter().map(|member| member.name.as_str());
-            Err(CommandError::unknown_peer(name).or_meant(name, names))
+            Err(CommandError::unknown_peer(name).with_suggestion(name, names))
         }
         ([], Some(_)) => Err(CommandError::not_ready(&format!("peer `{name}`"), "the peer does not answer")),
         (several, _) => {

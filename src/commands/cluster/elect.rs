@@ -97,7 +97,7 @@ impl PeerCommand for Elect {
     /// A token's job pattern also applies to election names. Elections are not audited, because renewals would flood the log.
     /// Observing requires the same role as any other step.
     fn access(&self) -> Access<'_> {
-        Access::to_ask(Role::Operator, AccessScope::Job(&self.name))
+        Access::probe(Role::Operator, AccessScope::Job(&self.name))
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {

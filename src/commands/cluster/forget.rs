@@ -41,7 +41,7 @@ impl PeerCommand for ForgetPeer {
     const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/forget")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
@@ -67,7 +67,7 @@ impl PeerCommand for ForgetPeer {
                 return Ok(PeerChangeView::new(name.clone(), NodeId::default(), "forget", true));
             }
             let names = view.roster.iter().map(|member| member.name.as_str());
-            return Err(CommandError::unknown_peer(name).or_meant(name, names));
+            return Err(CommandError::unknown_peer(name).with_suggestion(name, names));
         };
         // A peer gets a new id each time it starts with an empty `data_dir`, so several members can share a name.
         let gone = named.iter().map(|member| (member.id.clone(), member.generation));

@@ -34,8 +34,8 @@ impl PeerCommand for LogLevel {
 
     fn access(&self) -> Access<'_> {
         match self.filter {
-            Some(_) => Access::to_change(Role::Admin, AccessScope::Cluster),
-            None => Access::to_view(Role::Viewer, AccessScope::Cluster),
+            Some(_) => Access::write(Role::Admin, AccessScope::Cluster),
+            None => Access::read(Role::Viewer, AccessScope::Cluster),
         }
     }
 

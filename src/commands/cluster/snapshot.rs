@@ -20,7 +20,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
-use crate::commands::text::{put_names, put_wrapped, table};
+use crate::commands::text::{table, write_names, write_wrapped};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::cutover::state::Cutover;
@@ -116,14 +116,14 @@ impl PeerCommand for SnapshotCommand {
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/snapshot").variant("save").query(), RESTORE];
     /// A restore needs a long timeout, because each record takes a durable write of several milliseconds.
-    const TIME_MAX: Duration = Duration::from_secs(120);
+    const TIMEOUT: Duration = Duration::from_secs(120);
 
     fn access(&self) -> Access<'_> {
         // Saving changes nothing, but is treated as a change so that the audit log shows who took a snapshot.
-        Access::to_change(Role::Admin, AccessScope::Cluster)
+        Access::write(Role::Admin, AccessScope::Cluster)
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         let words = match &self.action {
             SnapshotAction::Restore(restore) if restore.mirror => "mirror",
             SnapshotAction::Restore(restore) if restore.tokens => "restore --tokens",
@@ -151,13 +151,13 @@ impl PeerCommand for SnapshotCommand {
         match &self.action {
             SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotAnswer::Restored),
             _ => Ok(SnapshotAnswer::Saved {
-                snapshot: block_in_place(|| take(peer, self.has_passwords()).encode()),
+                snapshot: block_in_place(|| take_snapshot(peer, self.has_passwords()).encode()),
             }),
         }
     }
 }
 
-fn take(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
+fn take_snapshot(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
     let origin = SnapshotOrigin {
         cluster_id: peer.me().cluster_id().clone(),
         at: peer.wall_text(),
@@ -360,21 +360,21 @@ impl RestoreView {
             .iter()
             .map(|(name, outcome)| vec![name.to_string(), describe(*outcome).to_owned()]);
         let mut text = table(&["NAME", "RESULT"], rows, width);
-        put_names(&mut text, "tokens", &self.tokens, width);
-        put_names(&mut text, "revoked", &self.revoked, width);
+        write_names(&mut text, "tokens", &self.tokens, width);
+        write_names(&mut text, "revoked", &self.revoked, width);
         if self
             .records
             .values()
             .any(|outcome| matches!(outcome, RestoreOutcome::Paused | RestoreOutcome::SwitchInterrupted))
         {
             if !self.secrets.is_empty() {
-                put_names(&mut text, "passwords", &self.secrets, width);
+                write_names(&mut text, "passwords", &self.secrets, width);
             }
             let advice = "Use `peer secret set NAME --for HOST:PORT` to set the secrets that the jobs refer to, and any secrets \
                 listed above. Update each job that was changed after the snapshot; otherwise its tables are copied again under \
                 the old rules. Then run `peer resume JOB` to continue from the position in the target. Do not resume a job that \
                 was purged or switched after the snapshot, because this cluster has no record of the purge or switch.";
-            put_wrapped(&mut text, "next", advice, width);
+            write_wrapped(&mut text, "next", advice, width);
         }
         text
     }

@@ -8,7 +8,7 @@ use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::status::StatusView;
 use crate::core::alert::evaluator::AlertReading;
 use crate::core::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
-use crate::core::health::judgement_tests::{NOW_MS, Scene};
+use crate::core::health::judgement_tests::{Fixture, NOW_MS};
 
 #[test]
 fn status_jobs_and_alerts_agree() {
@@ -44,11 +44,11 @@ fn status_jobs_and_alerts_agree() {
         (json!({"holds": ["failed"]}), "failed", "has failed", vec![Failed]),
         (json!({"holds": ["conflict", "stop"]}), "stopped", "stays stopped", vec![]),
     ] {
-        let scene = Scene::of(&facts);
+        let scene = Fixture::new(&facts);
         let (job, report) = (scene.job(), scene.report());
-        let line = JobLine::of(&job, scene.judge(&job), NOW_MS);
+        let line = JobLine::new(&job, scene.judge(&job), NOW_MS);
         let asked = scene.job().with_report(&report);
-        let status = StatusView::of(&asked, scene.judge(&asked), report, PlacementReport::default(), NOW_MS);
+        let status = StatusView::new(&asked, scene.judge(&asked), report, PlacementReport::default(), NOW_MS);
         assert_eq!(
             (&status.health, status.state, status.lag_ms),
             (&line.health, line.state, line.lag_ms)
@@ -56,7 +56,7 @@ fn status_jobs_and_alerts_agree() {
         assert_eq!(json!(line)["situation"], situation, "{facts}");
         assert!(status.headline.contains(words), "{facts}: {}", status.headline);
 
-        let readings = readings::of_health(&job, &line.health).into_iter();
+        let readings = readings::health_readings(&job, &line.health).into_iter();
         let troubled = readings.filter(|(rule, reading)| match reading {
             Some(AlertReading::Level(ms)) => *ms > rule.default_ms(),
             reading => matches!(reading, Some(AlertReading::Present(_))),

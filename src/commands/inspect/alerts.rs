@@ -12,9 +12,9 @@ use crate::commands::arguments::{job_name, parse_field};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::{living_job, table_error};
+use crate::commands::job_change::{live_job, table_error};
 use crate::commands::moment::{clock_time, since, span};
-use crate::commands::text::{duration_ms, put_wrapped};
+use crate::commands::text::{duration_ms, write_wrapped};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::core::access::role::Role;
@@ -78,14 +78,14 @@ impl PeerCommand for Alerts {
 
     fn access(&self) -> Access<'_> {
         match &self.action {
-            None => Access::to_view(Role::Viewer, AccessScope::Jobs),
+            None => Access::read(Role::Viewer, AccessScope::Jobs),
             Some(Action::Set(set)) => access_to(&set.subject),
             Some(Action::Mute(mute)) => access_to(&mute.subject),
             Some(Action::Test) => access_to(&AlertSubject::Cluster),
         }
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         self.action.as_ref().map(|action| match action {
             Action::Set(set) => for_audit(&set.subject, format!("set {}", set.settings.join(" "))),
             Action::Mute(mute) => {
@@ -104,7 +104,12 @@ impl PeerCommand for Alerts {
                         format!("{} settings", settings.len()),
                         format!("1 to {SETTINGS_BYTES_MAX} characters in total"),
                     );
-                    return Err(unfit("settings", &found, &expected, "change fewer settings at a time"));
+                    return Err(invalid_argument(
+                        "settings",
+                        &found,
+                        &expected,
+                        "change fewer settings at a time",
+                    ));
                 }
                 let changes = settings
                     .iter()
@@ -116,7 +121,7 @@ impl PeerCommand for Alerts {
             Some(Action::Test) => open_test(peer).await?,
             None => {}
         }
-        let view = AlertsView::of(peer, |subject| subject.is_within(peer.caller().jobs()));
+        let view = AlertsView::new(peer, |subject| subject.is_within(peer.caller().jobs()));
         Ok(if peer.caller().jobs().is_everything() {
             view.with_receivers(peer).await
         } else {
@@ -143,7 +148,7 @@ struct MuteAlerts {
 
 impl MuteAlerts {
     async fn run(self, peer: &PeerHandle) -> Result<AlertsView, CommandError> {
-        let unfit = || unfit("time", &self.time, &format!("{TIME_FORM}, at most 30 d"), "write it as 2h");
+        let unfit = || invalid_argument("time", &self.time, &format!("{TIME_FORM}, at most 30 d"), "write it as 2h");
         let time_ms = parse_time_ms(&self.time).filter(|ms| *ms <= MUTE_MS_MAX).ok_or_else(unfit)?;
         let rule = self.rule.as_deref().map(rule).transpose()?;
         check_profile(peer, &self.subject)?;
@@ -153,8 +158,8 @@ impl MuteAlerts {
 
 fn access_to(subject: &AlertSubject) -> Access<'_> {
     match subject {
-        AlertSubject::Job(job) => Access::to_change(Role::Operator, AccessScope::Job(job)),
-        _ => Access::to_change(Role::Operator, AccessScope::Cluster),
+        AlertSubject::Job(job) => Access::write(Role::Operator, AccessScope::Job(job)),
+        _ => Access::write(Role::Operator, AccessScope::Cluster),
     }
 }
 
@@ -167,16 +172,16 @@ fn for_audit(subject: &AlertSubject, arguments: String) -> String {
     }
 }
 
-fn unfit(what: &str, found: &str, expected: &str, fix: &str) -> CommandError {
+fn invalid_argument(what: &str, found: &str, expected: &str, fix: &str) -> CommandError {
     CommandError::usage(what, &format!("`{found:.80}`"), expected, fix)
 }
 
 fn subject(text: &str) -> Result<AlertSubject, CommandError> {
     match text.to_owned().into() {
         AlertSubject::Job(job) => job_name(&job.0).map(AlertSubject::Job),
-        AlertSubject::Peer(name) | AlertSubject::Token(name) | AlertSubject::Profile(name) if !is_label(&name) => {
-            Err(unfit("name", &name, LABEL_FORM, "write it as peer:bj-1 or profile:batch"))
-        }
+        AlertSubject::Peer(name) | AlertSubject::Token(name) | AlertSubject::Profile(name) if !is_label(&name) => Err(
+            invalid_argument("name", &name, LABEL_FORM, "write it as peer:bj-1 or profile:batch"),
+        ),
         subject => Ok(subject),
     }
 }
@@ -188,24 +193,26 @@ fn read_subject<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AlertSubje
 /// Refuses a profile that does not exist.
 fn check_profile(peer: &PeerHandle, subject: &AlertSubject) -> Result<(), CommandError> {
     match subject {
-        AlertSubject::Profile(name) if peer.jobs().view().get(&AlertSettings::record_name(subject)).is_none() => Err(unfit(
-            "profile",
-            name,
-            "an existing profile",
-            "create the profile with `peer alerts set profile:NAME lag=1h`",
-        )),
+        AlertSubject::Profile(name) if peer.jobs().view().get(&AlertSettings::record_name(subject)).is_none() => {
+            Err(invalid_argument(
+                "profile",
+                name,
+                "an existing profile",
+                "create the profile with `peer alerts set profile:NAME lag=1h`",
+            ))
+        }
         _ => Ok(()),
     }
 }
 
 fn rule(name: &str) -> Result<AlertRule, CommandError> {
-    AlertRule::parse(name).ok_or_else(|| unfit("rule", name, &AlertRule::expected(), "specify an existing alert rule"))
+    AlertRule::parse(name).ok_or_else(|| invalid_argument("rule", name, &AlertRule::expected(), "specify an existing alert rule"))
 }
 
 fn assignment(peer: &PeerHandle, subject: &AlertSubject, text: &str) -> Result<AlertSettingChange, CommandError> {
     Ok(match text.split_once('=').unwrap_or((text, "")) {
         ("profile", _) if matches!(subject, AlertSubject::Cluster | AlertSubject::Profile(_)) => {
-            return Err(unfit(
+            return Err(invalid_argument(
                 "setting",
                 text,
                 "a threshold",
@@ -221,7 +228,7 @@ fn assignment(peer: &PeerHandle, subject: &AlertSubject, text: &str) -> Result<A
         (name, "off") => AlertSettingChange::Threshold(rule(name)?, None),
         (name, time) => {
             let unfit = || {
-                unfit(
+                invalid_argument(
                     "setting",
                     text,
                     &format!("off, default, or {TIME_FORM}"),
@@ -238,14 +245,14 @@ async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSett
     let name = AlertSettings::record_name(subject);
     let before = peer.jobs().view().get(&name).and_then(|record| AlertSettings::of(record));
     let incarnation = match subject {
-        AlertSubject::Job(job) => living_job(peer, job)?.incarnation,
+        AlertSubject::Job(job) => live_job(peer, job)?.incarnation,
         AlertSubject::Peer(name) if before.is_none() && peer.view().roster.iter().all(|member| member.name != *name) => {
             return Err(CommandError::unknown_peer(name));
         }
         AlertSubject::Token(name)
-            if before.is_none() && peer.access().tokens.table().living().all(|(known, _)| known != name) =>
+            if before.is_none() && peer.access().tokens.table().active().all(|(known, _)| known != name) =>
         {
-            return Err(unfit("token", name, "an existing token", "see `peer token list`"));
+            return Err(invalid_argument("token", name, "an existing token", "see `peer token list`"));
         }
         _ => Incarnation(0),
     };
@@ -255,7 +262,7 @@ async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSett
     }
     let published = peer.jobs().publish(&name, settings.write(incarnation)).await;
     published.map_err(|error| table_error(&name, error))?;
-    Ok(AlertsView::of(peer, |other| {
+    Ok(AlertsView::new(peer, |other| {
         other == subject || *subject == AlertSubject::Cluster
     }))
 }
@@ -305,7 +312,7 @@ struct ReceiverView {
 }
 
 impl AlertsView {
-    fn of(peer: &PeerHandle, is_shown: impl Fn(&AlertSubject) -> bool) -> Self {
+    fn new(peer: &PeerHandle, is_shown: impl Fn(&AlertSubject) -> bool) -> Self {
         let (table, now_ms) = (peer.jobs().view(), peer.wall_ms());
         let policy = table.alert_policy();
         let shown = table
@@ -343,7 +350,7 @@ impl AlertsView {
 impl AnswerText for AlertsView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
-        let mut put = |label: &str, words: &str| put_wrapped(&mut text, label, words, width);
+        let mut put = |label: &str, words: &str| write_wrapped(&mut text, label, words, width);
         let is_open_test = |view: &IncidentView| view.incident.is_open() && view.incident.rule == AlertRule::Test;
         if self.incidents.iter().any(is_open_test) {
             put(
@@ -417,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resolved_incident_shows_its_resolution_time_and_no_advice() {
+    fn resolved_incident_shows_its_resolution_time_and_no_advice() {
         let incident = opened(AlertSubject::Peer("bj-2".to_owned()), AlertRule::PeerGone);
         assert_eq!(
             listing(incident.resolved(120_000)),
@@ -426,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_alert_is_announced_until_it_is_resolved() {
+    fn test_alert_is_announced_until_it_is_resolved() {
         let incident = opened(AlertSubject::Cluster, AlertRule::Test);
         assert!(!listing(incident.resolved(5)).contains("is being sent"));
         assert!(listing(incident).starts_with("test      A test alert is being sent"));

@@ -15,8 +15,8 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
-use crate::commands::job_change::living_job;
-use crate::commands::text::{put_wrapped, table};
+use crate::commands::job_change::live_job;
+use crate::commands::text::{table, write_wrapped};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
@@ -41,11 +41,11 @@ impl PeerCommand for Conflicts {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}/conflicts").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_ask(Role::Operator, AccessScope::Job(&self.job))
+        Access::probe(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ConflictsView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         Ok(ConflictsView {
             name: self.job.0,
             incarnation: record.incarnation.0,
@@ -80,7 +80,7 @@ impl AnswerText for ConflictsView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
         for conflict in &self.list.conflicts {
-            put_conflict(&mut text, conflict, width);
+            write_conflict(&mut text, conflict, width);
             text.push('\n');
         }
         let _ = match (self.list.total, self.list.pruned) {
@@ -96,7 +96,7 @@ impl AnswerText for ConflictsView {
     }
 }
 
-fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
+fn write_conflict(text: &mut String, conflict: &Conflict, width: u16) {
     let what = match conflict.table.as_str() {
         "" => "a skipped transaction".to_owned(),
         table => format!(
@@ -104,14 +104,14 @@ fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
             conflict.incoming.operation, conflict.schema, conflict.key, conflict.kind
         ),
     };
-    put_wrapped(text, &format!("#{}", conflict.number), &what, width);
+    write_wrapped(text, &format!("#{}", conflict.number), &what, width);
     let by = match conflict.author.as_str() {
         "" if conflict.reason.is_empty() => String::new(),
         "" => format!(": {}", conflict.reason),
         author if conflict.reason.is_empty() => format!(" by {author}"),
         author => format!(" by {author}: {}", conflict.reason),
     };
-    put_wrapped(
+    write_wrapped(
         text,
         "decided",
         &format!("{} at {}{by}", conflict.decision, conflict.at),
@@ -122,7 +122,7 @@ fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
         gtid if conflict.binlog_file.is_empty() => gtid.to_owned(),
         gtid => format!("{gtid}, up to {}:{}", conflict.binlog_file, conflict.binlog_pos),
     };
-    put_wrapped(text, "from", &origin, width);
+    write_wrapped(text, "from", &origin, width);
     if conflict.table.is_empty() {
         return;
     }
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_stands_beside_what_was_found_and_null_is_not_a_text() {
+    fn shows_rows_side_by_side_with_distinct_null() {
         let conflict = Conflict {
             number: 12,
             at: "2026-01-01T00:00:00.000000Z".into(),

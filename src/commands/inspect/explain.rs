@@ -28,11 +28,11 @@ impl PeerCommand for Explain {
     const ROUTES: &'static [Route] = &[Route::get("/v1/errors/{code}").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Cluster)
+        Access::read(Role::Viewer, AccessScope::Cluster)
     }
 
     async fn run(self, _: &PeerHandle) -> Result<ExplainView, CommandError> {
-        ExplainView::of(&self.code)
+        ExplainView::new(&self.code)
     }
 }
 
@@ -49,7 +49,7 @@ impl ExplainView {
     ///
     /// # Errors
     /// There is no such code.
-    pub fn of(code: &str) -> Result<Self, CommandError> {
+    pub fn new(code: &str) -> Result<Self, CommandError> {
         let digits = code.trim().to_uppercase();
         let digits = digits.trim_start_matches("PEER").trim_start_matches('-');
         let wanted = format!("PEER{digits}");
@@ -87,12 +87,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_write_a_code_finds_its_page() {
+    fn accepts_every_error_code_spelling() {
         let (code, page) = PAGES[0];
         for written in [code.to_owned(), code.to_lowercase(), code[4..].to_owned()] {
-            let view = ExplainView::of(&written).expect("it is there");
+            let view = ExplainView::new(&written).expect("it is there");
             assert_eq!((view.code.as_str(), view.page.as_str()), (code, page), "{written}");
         }
-        assert!(ExplainView::of("0").is_err() && ExplainView::of("").is_err());
+        assert!(ExplainView::new("0").is_err() && ExplainView::new("").is_err());
     }
 }

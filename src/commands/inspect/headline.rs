@@ -19,7 +19,7 @@ pub(crate) fn headline(view: &StatusView, now: &str) -> String {
     let name = &view.name;
     let (state, advice) = situation(view, now);
     let sentences = [
-        Some(format!("{name} {}.", with_sides(view, state))),
+        Some(format!("{name} {}.", label_addresses(view, state))),
         Some(advice).filter(|advice| !advice.is_empty()),
         match view.health.comparison {
             Some(ComparisonState::Differs) => Some(format!("Source and target differ: see `peer verify {name}`.")),
@@ -45,9 +45,9 @@ fn situation(view: &StatusView, now: &str) -> (String, String) {
             format!("is waiting for an eligible peer: {}", reason(view)),
             format!("`peer status {name}` shows why each peer cannot run it."),
         ),
-        (JobSituation::Conflict, _) => (paused_itself(view, now), format!("Run `peer conflicts {name}`.")),
+        (JobSituation::Conflict, _) => (auto_paused(view, now), format!("Run `peer conflicts {name}`.")),
         (JobSituation::SchemaChange, _) => (
-            paused_itself(view, now),
+            auto_paused(view, now),
             format!("Run `peer resume {name}` to apply the schema change to the target."),
         ),
         (JobSituation::Stopped, Some(primary)) => (
@@ -87,7 +87,7 @@ fn purge_warning(time_left_ms: u64) -> String {
 
 /// Replaces server addresses in an error text with "the source" or "the target". The status shows both addresses below the
 /// headline.
-fn with_sides(view: &StatusView, text: String) -> String {
+fn label_addresses(view: &StatusView, text: String) -> String {
     let sides = [(&view.source.endpoint, "the source"), (&view.sink.endpoint, "the target")];
     sides.into_iter().fold(text, |text, (endpoint, side)| match endpoint {
         Some(endpoint) => text
@@ -144,7 +144,7 @@ fn copying(view: &StatusView) -> (String, String) {
             left.unwrap_or_default()
         )
     };
-    match trouble(view).or_else(|| obstacle(view)) {
+    match recurring_error(view).or_else(|| blocker(view)) {
         Some((why, advice)) => (format!("{state}; {why}"), advice),
         None => (state, String::new()),
     }
@@ -164,14 +164,14 @@ fn streaming(view: &StatusView) -> (String, String) {
         Some(0..BEHIND_MS) => format!("{verb}, less than {} behind", span(BEHIND_MS)),
         Some(lag_ms) => format!("{verb}, {} behind", span(lag_ms)),
     };
-    match trouble(view).or_else(|| obstacle(view)) {
+    match recurring_error(view).or_else(|| blocker(view)) {
         Some((why, advice)) => (format!("{state}: {why}"), advice),
         None => (state, String::new()),
     }
 }
 
 /// Returns the recurring error of a job that should be running, and the suggested fix.
-fn trouble(view: &StatusView) -> Option<(String, String)> {
+fn recurring_error(view: &StatusView) -> Option<(String, String)> {
     let retried = view.retries.first().map(|retry| &retry.error);
     let (why, known) = match (&view.reason, view.sink.reason_code) {
         (Some(reason), Some(code)) => (reason, view.errors.iter().find(|error| error.code == code)),
@@ -182,7 +182,7 @@ fn trouble(view: &StatusView) -> Option<(String, String)> {
 }
 
 /// Returns what blocks a running job, and the recommended action.
-fn obstacle(view: &StatusView) -> Option<(String, String)> {
+fn blocker(view: &StatusView) -> Option<(String, String)> {
     let wait = view.sink.waits_for.as_ref();
     match (wait.and_then(|wait| Some((wait, wait.holder.as_ref()?))), &view.sink.now) {
         (Some((LockWait { fix, .. }, holder)), _) => Some((
@@ -228,7 +228,7 @@ fn held_since(view: &StatusView, now: &str) -> String {
     format!("has been {}{}", view.state.as_str(), since.unwrap_or_default())
 }
 
-fn paused_itself(view: &StatusView, now: &str) -> String {
+fn auto_paused(view: &StatusView, now: &str) -> String {
     let why = view
         .failure
         .as_ref()
@@ -349,7 +349,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_conflict_names_the_row_and_the_command() {
+    fn conflict_names_the_row_and_the_command() {
         let text =
             "row id = 17 of shop.orders is missing on the target, so the source's update cannot be applied, in transaction u:7";
         let conflict = ErrorReport {
@@ -364,7 +364,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_pause_and_a_stop_say_who_asked_and_what_ends_them() {
+    fn pause_and_stop_show_author_and_next_step() {
         assert_eq!(
             headline(&paused(None, "pause"), NOW),
             "orders has been paused since 14:02 UTC (5 min) by an operator on bj-1. \
@@ -374,7 +374,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_job_that_cannot_start_says_since_when_and_how_to_fix_it() {
+    fn start_failure_shows_time_and_fix() {
         let mut error = error(ErrorCode::LoginRefused, "access denied", "check the password");
         error.text = "`10.0.0.2:3306` answered access denied".into();
         error.repeated = Some(Repeated {
@@ -394,7 +394,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_late_job_says_what_the_target_is_busy_with_or_who_is_in_its_way() {
+    fn lagging_job_shows_activity_or_blocker() {
         let mut late = view(JobPhase::Streaming);
         assert_eq!(headline(&late, NOW), "orders is streaming, with an unknown lag.");
         late.lag_ms = Some(39_000);

@@ -15,16 +15,16 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::inspect::status::for_people;
+use crate::commands::inspect::status::with_peer_names;
 use crate::commands::job_change::no_such_job;
-use crate::commands::text::{or_unknown, some_text, table};
+use crate::commands::text::{non_empty, or_unknown, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::TaskReport;
-use crate::core::job::versions::{Concurrent, ExplainedEvent, concurrent, explained};
+use crate::core::job::versions::{ConcurrentSpec, ExplainedEvent, concurrent, explain_events};
 use crate::core::redactable::Redactable;
 
 /// Show a job's events and what each version changed
@@ -41,7 +41,7 @@ impl PeerCommand for History {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}/history").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+        Access::read(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobHistoryView, CommandError> {
@@ -51,10 +51,10 @@ impl PeerCommand for History {
         let view = peer.view();
         let asked = view.reporters(&view.summary(&record));
         let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner))).await;
-        let report = for_people(TaskReport::merged(reports.into_iter().flatten()), &view.roster);
+        let report = with_peer_names(TaskReport::merged(reports.into_iter().flatten()), &view.roster);
         Ok(JobHistoryView {
             errors: report.errors.into_iter().rev().collect(),
-            ..JobHistoryView::of(&record)
+            ..JobHistoryView::new(&record)
         })
     }
 }
@@ -105,11 +105,11 @@ pub struct ConcurrentView {
 }
 
 impl JobHistoryView {
-    pub fn of(record: &JobRecord) -> Self {
+    pub fn new(record: &JobRecord) -> Self {
         let event = |explained: ExplainedEvent<'_>| EventView {
             version: explained.event.version,
-            at: some_text(&explained.event.at),
-            by: some_text(&explained.event.author),
+            at: non_empty(&explained.event.at),
+            by: non_empty(&explained.event.author),
             what: explained.event.what.clone(),
             note: Some(explained.event.note.clone()).filter(|note| !note.is_empty()),
             changes: explained.changes,
@@ -120,7 +120,7 @@ impl JobHistoryView {
             name: record.name.0.clone(),
             incarnation: record.incarnation.0,
             version: record.is_alive().then(|| record.version()),
-            events: explained(record).into_iter().map(event).collect(),
+            events: explain_events(record).into_iter().map(event).collect(),
             errors: Vec::new(),
         }
     }
@@ -129,10 +129,10 @@ impl JobHistoryView {
 impl ConcurrentView {
     /// Returns the job's concurrent versions; empty if there is no conflict.
     pub fn all_of(record: &JobRecord) -> Vec<Self> {
-        let view = |one: Concurrent<'_>| Self {
+        let view = |one: ConcurrentSpec<'_>| Self {
             version: one.entry.version,
-            at: some_text(&one.entry.at),
-            by: some_text(&one.entry.author),
+            at: non_empty(&one.entry.at),
+            by: non_empty(&one.entry.author),
             in_force: one.is_in_force,
             changes: one.changes,
         };

@@ -14,7 +14,7 @@ use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::health::judgement::{ComparisonState, JobHealth};
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
-use crate::core::job::merge::Effective;
+use crate::core::job::merge::EffectiveState;
 use crate::core::job::task_report::VerifyBrief;
 use crate::core::member::with_names;
 use crate::core::redactable::Redactable;
@@ -29,7 +29,7 @@ impl PeerCommand for Jobs {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Jobs)
+        Access::read(Role::Viewer, AccessScope::Jobs)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {
@@ -38,7 +38,7 @@ impl PeerCommand for Jobs {
             .records()
             .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
         let context = peer.health_context();
-        let line = |job: JobSummary<'_>| JobLine::of(&job, peer.timelines().judge(&job, &context), context.wall_ms());
+        let line = |job: JobSummary<'_>| JobLine::new(&job, peer.timelines().job_health(&job, &context), context.wall_ms());
         Ok(JobsView {
             jobs: living.map(|record| line(view.summary(record))).collect(),
         })
@@ -80,10 +80,10 @@ pub struct OwnerView {
 }
 
 impl JobLine {
-    pub(crate) fn of(seen: &JobSummary<'_>, health: JobHealth, now_ms: u64) -> Self {
+    pub(crate) fn new(seen: &JobSummary<'_>, health: JobHealth, now_ms: u64) -> Self {
         let brief = seen.running();
         let held = match &seen.effective {
-            Effective::Held(held) if !held.reason.is_empty() => Some(cause(seen).unwrap_or_else(|| held.reason.clone())),
+            EffectiveState::Held(held) if !held.reason.is_empty() => Some(cause(seen).unwrap_or_else(|| held.reason.clone())),
             _ => None,
         };
         Self {
@@ -109,7 +109,7 @@ impl JobLine {
 
 /// Why the job paused itself or failed.
 fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
-    let error = seen.ending_error()?;
+    let error = seen.fatal_error()?;
     Some(error.brief().map(|text| format!("{} {text}", error.code)))
 }
 

@@ -10,7 +10,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::text::{UNKNOWN, or_unknown, some_text, table};
+use crate::commands::text::{UNKNOWN, non_empty, or_unknown, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::member::{Member, MemberState, TaskCounts};
@@ -25,7 +25,7 @@ impl PeerCommand for Members {
     const ROUTES: &'static [Route] = &[Route::get("/v1/members").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Cluster)
+        Access::read(Role::Viewer, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<MembersView, CommandError> {
@@ -54,7 +54,7 @@ pub struct MembersView {
 pub struct MemberView {
     pub name: String,
     pub id: String,
-    pub state: MemberStanding,
+    pub state: MemberStatus,
     pub datacenter: String,
     /// The peer's class; empty if none is configured.
     pub class: String,
@@ -81,16 +81,16 @@ impl From<&Member> for MemberView {
         Self {
             name: member.name.clone(),
             id: member.id.0.clone(),
-            state: MemberStanding::of(member),
+            state: MemberStatus::of(member),
             datacenter: member.datacenter.clone(),
             class: member.class.clone(),
             meta: member.meta.clone(),
-            version: some_text(&member.version),
+            version: non_empty(&member.version),
             cluster_key: member.attributes.get("cluster_key").cloned(),
             peer_key: member.has_peer_key(),
-            address: some_text(&member.peer_addr),
-            admin: some_text(&member.admin_addr),
-            http: some_text(&member.http_addr),
+            address: non_empty(&member.peer_addr),
+            admin: non_empty(&member.admin_addr),
+            http: non_empty(&member.http_addr),
             tasks: member.tasks,
             is_self: member.is_self,
         }
@@ -100,7 +100,7 @@ impl From<&Member> for MemberView {
 /// The state of a peer. Transitions: alive ↔ suspect → dead → alive (a new generation); alive ↔ draining; any → left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum MemberStanding {
+pub enum MemberStatus {
     Alive,
     Suspect,
     /// Unresponsive for longer than the failure detector allows.
@@ -111,7 +111,7 @@ pub enum MemberStanding {
     Draining,
 }
 
-impl MemberStanding {
+impl MemberStatus {
     pub const ALL: [Self; 5] = [Self::Alive, Self::Suspect, Self::Dead, Self::Left, Self::Draining];
 
     /// Returns the member's state. Only a live peer is shown as draining; for an unresponsive peer, that flag is irrelevant.
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn task_counts_are_shown_only_for_a_peer_that_responds() {
+    fn task_counts_are_hidden_for_unresponsive_peer() {
         let cells = |state: MemberState| {
             let member = Member {
                 state,

@@ -16,7 +16,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::jobs::JobLine;
-use crate::commands::inspect::members::{MemberStanding, Members, MembersView};
+use crate::commands::inspect::members::{MemberStatus, Members, MembersView};
 use crate::commands::inspect::series::{LagsView, SeriesView};
 use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
 use crate::commands::text::wrapped;
@@ -45,7 +45,7 @@ const CHANGES_MAX: usize = 30;
 const CHANGES_DEPTH: usize = 200;
 /// How long to wait for details from a job's owner. The time allows for a round trip between continents. If the owner does not
 /// respond, the job is shown without details.
-const DETAIL_TIME_MAX: Duration = Duration::from_millis(600);
+const DETAIL_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Show which jobs need attention, and why
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,14 +68,14 @@ impl PeerCommand for Overview {
     ];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
+        Access::read(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<OverviewAnswer, CommandError> {
         Ok(match &self.series {
-            Some(job) => OverviewAnswer::Series(SeriesView::of(peer, job)?),
-            None if self.lags => OverviewAnswer::Lags(LagsView::of(peer)),
-            None => OverviewAnswer::Now(OverviewView::of(peer).await?),
+            Some(job) => OverviewAnswer::Series(SeriesView::new(peer, job)?),
+            None if self.lags => OverviewAnswer::Lags(LagsView::new(peer)),
+            None => OverviewAnswer::Now(OverviewView::new(peer).await?),
         })
     }
 }
@@ -121,14 +121,14 @@ pub struct OverviewView {
 }
 
 impl OverviewView {
-    async fn of(peer: &PeerHandle) -> Result<Self, CommandError> {
+    async fn new(peer: &PeerHandle) -> Result<Self, CommandError> {
         let (table, view) = (peer.jobs().view(), peer.view());
         let context = peer.health_context();
         let (muted, alerts) = muted_and_firing(table.incidents(), &table.alert_policy(), peer);
         let mut jobs = Vec::new();
         for record in table.records() {
             if record.is_alive() && peer.caller().covers(&record.name) {
-                jobs.push(JobOverview::of(&view.summary(record), &context, peer));
+                jobs.push(JobOverview::new(&view.summary(record), &context, peer));
                 // Yield regularly, so that listing a thousand jobs does not block replication on this thread.
                 tokio::task::coop::consume_budget().await;
             }
@@ -140,7 +140,7 @@ impl OverviewView {
         let notable = jobs
             .iter_mut()
             .filter(|job| job.needs_operator() || job.line.health.situation <= JobSituation::Paused);
-        join_all(notable.take(DETAILED_MAX).map(|job| job.ask_for_detail(peer))).await;
+        join_all(notable.take(DETAILED_MAX).map(|job| job.fetch_detail(peer))).await;
         Ok(Self {
             now_ms: peer.wall_ms(),
             caller: CallerView {
@@ -173,7 +173,7 @@ fn muted_and_firing(
 /// Unlike `audit`, it does not query other peers, whose entries arrive within a second or two anyway.
 async fn last_changes(peer: &PeerHandle) -> Result<Vec<AuditEntry>, CommandError> {
     let caller = peer.caller().clone();
-    let is_wanted = move |entry: &AuditEntry| entry.is_user_change() && entry.is_for(&caller);
+    let is_wanted = move |entry: &AuditEntry| entry.is_user_change() && entry.is_visible_to(&caller);
     let entries = peer.access().audit.newest((CHANGES_MAX, CHANGES_DEPTH), is_wanted).await;
     let entries = entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?;
     Ok(entries.into_iter().rev().collect())
@@ -211,9 +211,9 @@ struct JobOverview {
 }
 
 impl JobOverview {
-    fn of(seen: &JobSummary<'_>, context: &HealthContext, peer: &PeerHandle) -> Self {
+    fn new(seen: &JobSummary<'_>, context: &HealthContext, peer: &PeerHandle) -> Self {
         let record = seen.record;
-        let cause = FailureView::of(record).map(|FailureView { mut error, .. }| {
+        let cause = FailureView::new(record).map(|FailureView { mut error, .. }| {
             error.edit_text(|text| with_names(seen.roster, text));
             error
         });
@@ -223,8 +223,8 @@ impl JobOverview {
             .values()
             .rfind(|hold| hold.kind.is_manual() && hold.cause.is_none());
         Self {
-            line: JobLine::of(seen, peer.timelines().judge(seen, context), context.wall_ms()),
-            lag_trend: peer.timelines().of(record).lag_trend(),
+            line: JobLine::new(seen, peer.timelines().job_health(seen, context), context.wall_ms()),
+            lag_trend: peer.timelines().get(record).lag_trend(),
             sites: record
                 .claim
                 .as_ref()
@@ -237,10 +237,10 @@ impl JobOverview {
         }
     }
 
-    async fn ask_for_detail(&mut self, peer: &PeerHandle) {
+    async fn fetch_detail(&mut self, peer: &PeerHandle) {
         let job = JobName(self.line.name.clone());
         // Errors are ignored, because `status` fails only if the job has just been purged.
-        if let Ok(Ok(status)) = timeout(DETAIL_TIME_MAX, Status { job }.run(peer)).await {
+        if let Ok(Ok(status)) = timeout(DETAIL_TIMEOUT, Status { job }.run(peer)).await {
             // Prefer the health from `status`, which also considers binlog retention. Do so only if both report the same
             // situation, because the health would otherwise contradict the job's other fields.
             if status.health.situation == self.line.health.situation {
@@ -291,12 +291,7 @@ impl AnswerText for OverviewView {
     fn text(&self, width: u16) -> String {
         let (all, unhealthy) = (self.jobs.len(), self.jobs.iter().filter(|job| job.needs_operator()).count());
         let mut text = format!("Jobs that need attention: {unhealthy} of {all}.\n");
-        for member in self
-            .peers
-            .members
-            .iter()
-            .filter(|member| member.state == MemberStanding::Dead)
-        {
+        for member in self.peers.members.iter().filter(|member| member.state == MemberStatus::Dead) {
             let _ = writeln!(text, "Peer {} does not answer.", member.name);
         }
         for detail in self.jobs.iter().filter_map(|job| job.detail.as_ref()) {

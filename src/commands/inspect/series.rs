@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::commands::AnswerText;
 use crate::commands::error::CommandError;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::text::{count, duration_ms, or_unknown, table};
 use crate::core::ids::JobName;
 use crate::core::job::timeline::{STEP, STEPS_PER_MINUTE, peaks};
@@ -32,9 +32,9 @@ pub struct SeriesView {
 }
 
 impl SeriesView {
-    pub(crate) fn of(peer: &PeerHandle, job: &JobName) -> Result<Self, CommandError> {
-        let record = living_job(peer, job)?;
-        let timeline = peer.timelines().of(&record);
+    pub(crate) fn new(peer: &PeerHandle, job: &JobName) -> Result<Self, CommandError> {
+        let record = live_job(peer, job)?;
+        let timeline = peer.timelines().get(&record);
         Ok(Self {
             now_ms: peer.wall_ms(),
             step_ms: STEP.as_secs() * 1000,
@@ -63,7 +63,7 @@ pub struct LagsView {
 }
 
 impl LagsView {
-    pub(crate) fn of(peer: &PeerHandle) -> Self {
+    pub(crate) fn new(peer: &PeerHandle) -> Self {
         let table = peer.jobs().view();
         let living = table
             .records()
@@ -71,7 +71,7 @@ impl LagsView {
         let lags = living.map(|record| {
             (
                 record.name.0.clone(),
-                peaks(&peer.timelines().of(record).lags_ms(), STEPS_PER_MINUTE),
+                peaks(&peer.timelines().get(record).lags_ms(), STEPS_PER_MINUTE),
             )
         });
         Self { lag_ms: lags.collect() }

@@ -11,7 +11,7 @@ use crate::commands::authorization::Access;
 use crate::commands::authorization::AccessScope;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -34,16 +34,16 @@ impl PeerCommand for Show {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}/text").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+        Access::read(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobFileView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         let spec = peer.view().summary(&record).spec.map_or_else(|| readable_spec(&record), Ok)?;
         Ok(JobFileView {
             name: self.job.0,
             version: record.version(),
-            text: JobFile::of(&spec).render().0,
+            text: JobFile::new(&spec).render().0,
         })
     }
 }

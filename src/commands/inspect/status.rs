@@ -18,9 +18,9 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
-use crate::commands::text::some_text;
+use crate::commands::text::non_empty;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
@@ -29,7 +29,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::health::judgement::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::ids::JobName;
-use crate::core::job::merge::Effective;
+use crate::core::job::merge::EffectiveState;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
 use crate::core::job::spec::address;
@@ -64,11 +64,11 @@ impl PeerCommand for Status {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+        Access::read(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<StatusView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         let view = peer.view();
         let seen = view.summary(&record);
         let asked = view.reporters(&seen);
@@ -86,8 +86,8 @@ impl PeerCommand for Status {
         let of_source = of_source.unwrap_or_default();
         (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
         let (seen, context) = (seen.with_report(&report), peer.health_context());
-        let health = peer.timelines().judge(&seen, &context);
-        Ok(StatusView::of(&seen, health, report, placement, context.wall_ms()))
+        let health = peer.timelines().job_health(&seen, &context);
+        Ok(StatusView::new(&seen, health, report, placement, context.wall_ms()))
     }
 }
 
@@ -173,7 +173,7 @@ pub struct StatusView {
 
 impl StatusView {
     /// Builds the answer. `placement` is this peer's placement report.
-    pub(super) fn of(
+    pub(super) fn new(
         seen: &JobSummary<'_>,
         health: JobHealth,
         report: TaskReport,
@@ -186,8 +186,8 @@ impl StatusView {
             explanations,
             ..
         } = placement;
-        let awaits = awaits.filter(|_| matches!(seen.effective, Effective::Run(_)));
-        let report = for_people(report, seen.roster);
+        let awaits = awaits.filter(|_| matches!(seen.effective, EffectiveState::Run(_)));
+        let report = with_peer_names(report, seen.roster);
         let record = seen.record;
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
         (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
@@ -218,16 +218,16 @@ impl StatusView {
             .filter(|source| !is_flowing || source.phase != SourcePhase::Starting || source.tables_read.is_some())
             .map(SourceStatus::text);
         if let Some(last) = record.last_progress() {
-            view.absorb_last(last);
+            view.fill_from_last(last);
         }
         if let Some(sink) = &report.sink {
-            view.absorb(sink);
+            view.fill_from_sink(sink);
             // After an update has changed the job's tables, the sink keeps reporting the previous copy until it picks up the
             // change. Hide that outdated progress.
             if view.state == JobPhase::Copying && sink.phase == SinkPhase::Streaming && seen.is_outdated(&sink.scope) {
                 view.copy = CopyView::default();
             }
-            view.stages = report.source.as_ref().and_then(|source| JobStages::of(source, sink));
+            view.stages = report.source.as_ref().and_then(|source| JobStages::new(source, sink));
             view.source.peer = sink.source.as_ref().map(|source| name_of(seen.roster, source));
         }
         view.sink.state = view.sink.peer.as_ref().map(|_| view.state.as_str().to_owned());
@@ -242,19 +242,19 @@ impl StatusView {
             Some(name) => Some(redactable!("waiting for {name} to come back (restart announced)")),
             None => reason_of(seen, reason, report.sink.as_ref(), view.state),
         };
-        if matches!(seen.effective, Effective::Run(_)) {
+        if matches!(seen.effective, EffectiveState::Run(_)) {
             view.retries = report.retries;
         }
         for retry in &mut view.retries {
-            retry.error.fix = retry.error.fix.map(|fix| named(fix, &record.name));
+            retry.error.fix = retry.error.fix.map(|fix| with_job_name(fix, &record.name));
         }
-        view.failure = FailureView::of(record);
+        view.failure = FailureView::new(record);
         if let Some(failure) = &mut view.failure {
             failure.error.edit_text(|text| with_names(seen.roster, text));
         }
         view.reason = view.reason.map(|reason| reason.map(|text| with_names(seen.roster, text)));
         let errors = report.errors.into_iter().rev().map(|error| ErrorReport {
-            fix: error.fix.map(|fix| named(fix, &record.name)),
+            fix: error.fix.map(|fix| with_job_name(fix, &record.name)),
             ..error
         });
         let runs = view.state.has_started() || view.state == JobPhase::Done;
@@ -298,15 +298,15 @@ impl StatusView {
     }
 
     /// Fills in the progress that was recorded when the job's sink last stopped.
-    fn absorb_last(&mut self, last: &LastProgress) {
-        self.position.applied = some_text(&last.applied);
-        self.position.binlog_file = some_text(&last.binlog_file);
-        self.position.binlog_pos = some_text(&last.binlog_file).map(|_| last.binlog_pos);
+    fn fill_from_last(&mut self, last: &LastProgress) {
+        self.position.applied = non_empty(&last.applied);
+        self.position.binlog_file = non_empty(&last.binlog_file);
+        self.position.binlog_pos = non_empty(&last.binlog_file).map(|_| last.binlog_pos);
     }
 
     /// Fills in the sink's measurements: epoch, positions, copy progress and totals. The owners, the state and the lag are not
     /// modified.
-    pub fn absorb(&mut self, sink: &SinkStatus) {
+    pub fn fill_from_sink(&mut self, sink: &SinkStatus) {
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.now.clone_from(&sink.work);
         self.sink.reason_code = sink.reason_code;
@@ -314,24 +314,24 @@ impl StatusView {
         // Until the sink has acquired the fence (epoch 0), the job table's position is more accurate than the sink's.
         if sink.epoch.0 > 0 {
             self.position = PositionView {
-                read: some_text(&sink.read),
-                received: some_text(&sink.received),
-                applied: some_text(&sink.applied),
-                binlog_file: some_text(&sink.binlog_file),
-                binlog_pos: some_text(&sink.binlog_file).map(|_| sink.binlog_pos),
+                read: non_empty(&sink.read),
+                received: non_empty(&sink.received),
+                applied: non_empty(&sink.applied),
+                binlog_file: non_empty(&sink.binlog_file),
+                binlog_pos: non_empty(&sink.binlog_file).map(|_| sink.binlog_pos),
             };
         }
         self.rows_per_s = Some(sink.rows_per_s);
         self.prepared.clone_from(&sink.prepared);
         self.transaction.clone_from(&sink.transaction);
         self.commits = sink.commits;
-        self.row_by_row = sink.row_by_row.iter().map(RowByRowView::of).collect();
+        self.row_by_row = sink.row_by_row.iter().map(RowByRowView::new).collect();
         self.verification.clone_from(&sink.verification);
         self.copy = CopyView {
             held: sink.copy_held,
-            ..CopyView::of(&sink.tables, sink.copy_rows_per_s)
+            ..CopyView::new(&sink.tables, sink.copy_rows_per_s)
         };
-        self.totals.absorb(&sink.totals);
+        self.totals.fill_from_sink(&sink.totals);
     }
 }
 
@@ -352,7 +352,7 @@ pub struct RowByRowView {
 }
 
 impl RowByRowView {
-    fn of(found: &RowByRow) -> Self {
+    fn new(found: &RowByRow) -> Self {
         Self {
             schema: found.schema.clone(),
             table: found.table.clone(),
@@ -429,7 +429,7 @@ pub struct CopyView {
 impl CopyView {
     /// Sums the progress of all tables. The time left is the estimated remaining rows divided by `rows_per_s`. The time left is
     /// `None` when an unfinished copy has already reached the estimated row count.
-    pub fn of(tables: &[TableProgress], rows_per_s: Option<f64>) -> Self {
+    pub fn new(tables: &[TableProgress], rows_per_s: Option<f64>) -> Self {
         let rows: u64 = tables.iter().map(|t| t.rows).sum();
         let rows_estimate: Option<u64> = tables.iter().map(TableProgress::expected_rows).sum();
         let is_done = tables.iter().all(|t| t.state == "done");
@@ -473,7 +473,7 @@ pub struct TotalsView {
 
 impl TotalsView {
     /// Fills in the counters that the sink reports, and leaves the others unchanged.
-    pub fn absorb(&mut self, totals: &TaskTotals) {
+    pub fn fill_from_sink(&mut self, totals: &TaskTotals) {
         self.transactions = Some(totals.transactions);
         self.rows = Some(totals.rows);
         self.bytes_raw = Some(totals.bytes_raw);
@@ -520,7 +520,7 @@ pub struct FailureView {
 
 impl FailureView {
     /// Returns the error that made the job fail or pause itself; `None` if there is no such error.
-    pub fn of(record: &JobRecord) -> Option<Self> {
+    pub fn new(record: &JobRecord) -> Option<Self> {
         let failed = record
             .holds
             .values()
@@ -529,7 +529,7 @@ impl FailureView {
         let job = &record.name;
         let advice = cause.error.fix.map(|fix| match fix {
             "" => "fix the cause of the error".to_owned(),
-            fix => named(fix, job),
+            fix => with_job_name(fix, job),
         });
         let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
         let resume = if is_held {
@@ -556,7 +556,7 @@ impl FailureView {
 }
 
 /// Replaces the peer ids in the report's messages with peer names.
-pub(super) fn for_people(mut report: TaskReport, roster: &[Member]) -> TaskReport {
+pub(super) fn with_peer_names(mut report: TaskReport, roster: &[Member]) -> TaskReport {
     let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
     for error in report.errors.iter_mut().chain(retries) {
         error.edit_text(|text| with_names(roster, text));
@@ -568,7 +568,7 @@ pub(super) fn for_people(mut report: TaskReport, roster: &[Member]) -> TaskRepor
 }
 
 /// Fills the job's name into the `peer` commands of a fix, so that they can be pasted. The SQL in a fix is left alone.
-fn named(fix: &str, job: &JobName) -> String {
+fn with_job_name(fix: &str, job: &JobName) -> String {
     static COMMAND: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(`peer [a-z]+) JOB\b|(`peer (?:restart|resume|purge))(`)").expect("a valid pattern"));
     COMMAND.replace_all(fix, format!("${{1}}${{2}} {job}${{3}}")).into_owned()
@@ -581,21 +581,26 @@ fn reason_of(
     state: JobPhase,
 ) -> Option<Redactable> {
     match &seen.effective {
-        Effective::Held(held) if !held.reason.is_empty() => Some(held.reason.clone()),
-        Effective::Held(_) | Effective::Absent => None,
-        Effective::Run(_) if state == JobPhase::Unplaced => {
+        EffectiveState::Held(held) if !held.reason.is_empty() => Some(held.reason.clone()),
+        EffectiveState::Held(_) | EffectiveState::Absent => None,
+        EffectiveState::Run(_) if state == JobPhase::Unplaced => {
             let unreadable = || "no peer of this version can read the job".into();
-            Some(nowhere(seen).map(Redactable::from).or(placement).unwrap_or_else(unreadable))
+            Some(
+                unplaced_reason(seen)
+                    .map(Redactable::from)
+                    .or(placement)
+                    .unwrap_or_else(unreadable),
+            )
         }
         // Prefer an error reported by the sink, because it is more relevant than the placement's reason.
-        Effective::Run(_) => sink.and_then(|sink| sink.reason.clone()).or(placement),
+        EffectiveState::Run(_) => sink.and_then(|sink| sink.reason.clone()).or(placement),
     }
 }
 
 /// Returns why no peer is eligible for a task. If neither task has an eligible peer, both reasons are included.
-fn nowhere(seen: &JobSummary<'_>) -> Option<String> {
+fn unplaced_reason(seen: &JobSummary<'_>) -> Option<String> {
     let placed = seen.placed()?;
-    let of = |task: Task, ranking: &Ranking| ranking.eligible.is_empty().then(|| ranking.why_nobody(task));
+    let of = |task: Task, ranking: &Ranking| ranking.eligible.is_empty().then(|| ranking.unplaced_reason(task));
     let reasons: Vec<String> = [of(Task::Source, &placed.source), of(Task::Sink, &placed.sink)]
         .into_iter()
         .flatten()
@@ -606,8 +611,8 @@ fn nowhere(seen: &JobSummary<'_>) -> Option<String> {
 fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {
     let view = |hold: &Hold| HoldView {
         kind: hold.kind.as_str().to_owned(),
-        by: some_text(&hold.author),
-        at: some_text(&hold.at),
+        by: non_empty(&hold.author),
+        at: non_empty(&hold.at),
         reason: Some(hold.reason.clone()).filter(|reason| !reason.is_empty()),
         is_manual: hold.kind.is_manual() && hold.cause.is_none(),
     };
@@ -632,17 +637,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::core::health::judgement_tests::{NOW_MS, Scene};
+    use crate::core::health::judgement_tests::{Fixture, NOW_MS};
 
-    fn status_of(scene: &Scene, report: TaskReport) -> StatusView {
+    fn status_of(scene: &Fixture, report: TaskReport) -> StatusView {
         let job = scene.job().with_report(&report);
-        StatusView::of(&job, scene.judge(&job), report, PlacementReport::default(), NOW_MS)
+        StatusView::new(&job, scene.judge(&job), report, PlacementReport::default(), NOW_MS)
     }
 
     #[test]
-    fn the_source_of_a_streaming_job_is_not_shown_as_starting() {
+    fn source_of_a_streaming_job_is_not_shown_as_starting() {
         let now = |phase: &str| {
-            let scene = Scene::of(&json!({"phase": phase}));
+            let scene = Fixture::new(&json!({"phase": phase}));
             let mut report = scene.report();
             report.source = Some(SourceStatus::default());
             status_of(&scene, report).source.now
@@ -652,8 +657,8 @@ mod tests {
     }
 
     #[test]
-    fn the_previous_copy_is_not_shown_as_the_progress_of_an_update() {
-        let scene = Scene::of(&json!({"scope": "other tables"}));
+    fn update_does_not_show_previous_copy_progress() {
+        let scene = Fixture::new(&json!({"scope": "other tables"}));
         let mut report = scene.report();
         report.sink.as_mut().unwrap().scope = "other tables".into();
         let status = status_of(&scene, report);
@@ -662,8 +667,8 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_job_goes_into_commands_and_not_into_sql() {
-        let fix = named(
+    fn job_name_is_inserted_into_commands_but_not_sql() {
+        let fix = with_job_name(
             "DROP TRIGGER JOB_LOG, then `peer restart` or `peer skip JOB 1`",
             &JobName("orders".into()),
         );

@@ -8,7 +8,7 @@ use crate::commands::inspect::status::{CopyView, PositionView, StatusView, Total
 use crate::commands::moment::span;
 use crate::commands::placement::{PlacementSummaryView, placement_text};
 use crate::commands::text::{
-    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, put, put_wrapped, table, wrapped,
+    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, table, wrapped, write_field, write_wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::JobPhase;
@@ -20,11 +20,11 @@ use crate::core::verify::continuous::ContinuousReport;
 
 impl AnswerText for StatusView {
     fn text(&self, width: u16) -> String {
-        screen(self, width)
+        render_status(self, width)
     }
 }
 
-fn screen(view: &StatusView, width: u16) -> String {
+fn render_status(view: &StatusView, width: u16) -> String {
     let mut text = String::new();
     let line = &mut text;
     if !view.headline.is_empty() {
@@ -34,45 +34,45 @@ fn screen(view: &StatusView, width: u16) -> String {
         }
         line.push('\n');
     }
-    put(line, "job", &format!("{}, version {}", view.name, view.version));
-    put(line, "state", &state(view));
-    put_source(line, view, width);
-    put_sink(line, view, width);
-    put(line, "lag", &lag(view));
+    write_field(line, "job", &format!("{}, version {}", view.name, view.version));
+    write_field(line, "state", &state(view));
+    write_source(line, view, width);
+    write_sink(line, view, width);
+    write_field(line, "lag", &lag(view));
     if let Some(slowest) = view.stages.and_then(|stages| stages.slowest) {
-        put(line, "slowest", slowest.text());
+        write_field(line, "slowest", slowest.text());
     }
-    put_troubles(line, view, width);
+    write_errors(line, view, width);
     if let Some(prepared) = &view.prepared {
-        put_wrapped(line, "prepared", &waiting(prepared), width);
+        write_wrapped(line, "prepared", &format_prepared(prepared), width);
     }
-    put_large_transaction(line, view, width);
+    write_large_transaction(line, view, width);
     position(line, &view.position, width);
-    view.binlog.iter().for_each(|binlog| put_binlog(line, binlog, width));
+    view.binlog.iter().for_each(|binlog| write_binlog(line, binlog, width));
     copy(line, &view.copy, width);
-    put_commits(line, view, width);
+    write_commits(line, view, width);
     if let Some(report) = &view.verification {
-        put_wrapped(line, "compared", &compared(report), width);
+        write_wrapped(line, "compared", &format_verification(report), width);
     }
     totals(line, &view.totals);
     for version in &view.concurrent {
-        put_wrapped(line, "conflict", &concurrent_version(version), width);
+        write_wrapped(line, "conflict", &concurrent_version(version), width);
     }
     for event in view.history.iter().take(LIST_MAX) {
         let at = or_unknown(event.at.as_deref());
         let peer = event.peer.as_deref().map(|peer| format!(" on {peer}")).unwrap_or_default();
-        put_wrapped(line, "history", &format!("{at} {}{peer}", event.event), width);
+        write_wrapped(line, "history", &format!("{at} {}{peer}", event.event), width);
     }
-    if runs(view) {
+    if is_running(view) {
         for summary in &view.placement_summary {
-            put_wrapped(line, "placed", &placed(summary), width);
+            write_wrapped(line, "placed", &format_placement(summary), width);
         }
     }
     if !is_searching_for_peers(view) {
         return text;
     }
     for change in &view.explanations {
-        put_wrapped(line, "changed", &format!("{} {}", change.at, change.text), width);
+        write_wrapped(line, "changed", &format!("{} {}", change.at, change.text), width);
     }
     if !view.placement.is_empty() {
         line.push('\n');
@@ -87,11 +87,11 @@ fn is_searching_for_peers(view: &StatusView) -> bool {
 }
 
 /// Returns whether both tasks have been started on a peer.
-fn runs(view: &StatusView) -> bool {
+fn is_running(view: &StatusView) -> bool {
     view.state.has_started()
 }
 
-fn placed(summary: &PlacementSummaryView) -> String {
+fn format_placement(summary: &PlacementSummaryView) -> String {
     let PlacementSummaryView { task, why, .. } = summary;
     match (summary.running.as_deref(), summary.chosen.as_deref()) {
         // The task is not on the chosen peer. `why` already names the peer that runs it, so do not repeat the name.
@@ -100,19 +100,19 @@ fn placed(summary: &PlacementSummaryView) -> String {
     }
 }
 
-fn put_source(line: &mut String, view: &StatusView, width: u16) {
+fn write_source(line: &mut String, view: &StatusView, width: u16) {
     let source = &view.source;
     let mut words = owner(source.endpoint.as_deref(), source.peer.as_deref());
     if let Some(now) = &source.now {
         let _ = write!(words, ": {now}");
     }
-    put_wrapped(line, "source", &words, width);
+    write_wrapped(line, "source", &words, width);
 }
 
-fn put_binlog(line: &mut String, binlog: &BinlogReport, width: u16) {
+fn write_binlog(line: &mut String, binlog: &BinlogReport, width: u16) {
     match binlog.time_left_ms {
-        Some(0) => put(line, "binlog", "purged, although the job still needs it"),
-        Some(ms) => put(
+        Some(0) => write_field(line, "binlog", "purged, although the job still needs it"),
+        Some(ms) => write_field(
             line,
             "binlog",
             &format!("kept for about {} more, given its expiry and the write rate", span(ms)),
@@ -125,15 +125,15 @@ fn put_binlog(line: &mut String, binlog: &BinlogReport, width: u16) {
             .as_ref()
             .map(|fault| format!("; not recording: {fault}"))
             .unwrap_or_default();
-        put_wrapped(line, "relay", &format!("{} of {}{fault}", bytes(used), bytes(limit)), width);
+        write_wrapped(line, "relay", &format!("{} of {}{fault}", bytes(used), bytes(limit)), width);
     }
 }
 
-fn put_sink(line: &mut String, view: &StatusView, width: u16) {
+fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     let sink = &view.sink;
-    put_wrapped(line, "target", &owner(sink.endpoint.as_deref(), sink.peer.as_deref()), width);
+    write_wrapped(line, "target", &owner(sink.endpoint.as_deref(), sink.peer.as_deref()), width);
     if let Some(work) = &sink.now {
-        put_wrapped(line, "  now", &format!("{}, for {}", work.what, span(work.for_ms)), width);
+        write_wrapped(line, "  now", &format!("{}, for {}", work.what, span(work.for_ms)), width);
     }
     let Some(wait) = &sink.waits_for else { return };
     let words = match &wait.holder {
@@ -151,11 +151,11 @@ fn put_sink(line: &mut String, view: &StatusView, width: u16) {
             wait.fix
         ),
     };
-    put_wrapped(line, "  waits", &words, width);
+    write_wrapped(line, "  waits", &words, width);
 }
 
 /// Appends the pending retries and the current errors, each error only once.
-fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
+fn write_errors(line: &mut String, view: &StatusView, width: u16) {
     let mut shown_errors: Vec<&str> = Vec::new();
     if let Some(failure) = &view.failure {
         let of = if failure.moves > 0 {
@@ -164,23 +164,23 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
             String::new()
         };
         let place = format!("version {} on {} at {}{of}", failure.version, failure.peer, failure.error.at);
-        put_error(line, &failure.error, &place, width);
+        write_error(line, &failure.error, &place, width);
         shown_errors.push(&failure.error.text);
     }
     for retry in &view.retries {
-        put_wrapped(line, "retry", &next_try(retry), width);
+        write_wrapped(line, "retry", &format_retry(retry), width);
     }
     for error in view.retries.iter().map(|retry| &retry.error) {
         if !shown_errors.contains(&&*error.text) {
             // Prefer the matching entry in `view.errors`, which records how often the error occurred.
             let known = view.errors.iter().find(|known| known.text == error.text).unwrap_or(error);
-            put_error(line, known, &times(known), width);
+            write_error(line, known, &occurrences(known), width);
             shown_errors.push(&error.text);
         }
     }
     for error in &view.errors {
         if !shown_errors.contains(&&*error.text) {
-            put_error(line, error, &times(error), width);
+            write_error(line, error, &occurrences(error), width);
             shown_errors.push(&error.text);
         }
     }
@@ -192,26 +192,26 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
             newest.at,
             view.name
         );
-        put_wrapped(line, "solved", &words, width);
+        write_wrapped(line, "solved", &words, width);
     }
     // If a failure is shown, omit the holds that the job added itself, because they repeat that error.
     for hold in view.holds.iter().filter(|hold| hold.is_manual || view.failure.is_none()) {
         let by = hold.by.as_deref().map(|by| format!(" by {by}")).unwrap_or_default();
         let at = hold.at.as_deref().map(|at| format!(" at {at}")).unwrap_or_default();
         let why = hold.reason.as_deref().map(|why| format!(": {why}")).unwrap_or_default();
-        put_wrapped(line, "hold", &format!("{}{by}{at}{why}", hold.kind), width);
+        write_wrapped(line, "hold", &format!("{}{by}{at}{why}", hold.kind), width);
     }
 }
 
-fn put_error(line: &mut String, error: &ErrorReport, note: &str, width: u16) {
-    put_wrapped(line, "error", &format!("{} {} ({note})", error.code, error.text), width);
+fn write_error(line: &mut String, error: &ErrorReport, note: &str, width: u16) {
+    write_wrapped(line, "error", &format!("{} {} ({note})", error.code, error.text), width);
     if !error.fix.is_empty() {
-        put_wrapped(line, "  fix", &error.fix, width);
+        write_wrapped(line, "  fix", &error.fix, width);
     }
 }
 
 /// Formats when and how often an error occurred.
-fn times(error: &ErrorReport) -> String {
+fn occurrences(error: &ErrorReport) -> String {
     match error.times() {
         1 => format!("at {}", error.at),
         times => format!("{times} times since {}, the last at {}", error.since(), error.at),
@@ -219,7 +219,7 @@ fn times(error: &ErrorReport) -> String {
 }
 
 /// Formats the next retry: its peer and time, and the attempts and moves used so far.
-fn next_try(view: &RetryReport) -> String {
+fn format_retry(view: &RetryReport) -> String {
     let when = match &view.next_at {
         None => "now".to_owned(),
         Some(at) => format!("in {} at {at}", duration_ms(view.next_in_ms)),
@@ -268,7 +268,7 @@ fn lag(view: &StatusView) -> String {
 }
 
 /// Describes the prepared XA transactions. The target cannot apply them until the source commits or rolls them back.
-fn waiting(prepared: &PreparedStatus) -> String {
+fn format_prepared(prepared: &PreparedStatus) -> String {
     let (age, noun) = (
         duration_ms(prepared.age_ms),
         if prepared.transactions == 1 {
@@ -285,7 +285,7 @@ fn waiting(prepared: &PreparedStatus) -> String {
 
 fn position(line: &mut String, view: &PositionView, width: u16) {
     if let (Some(file), Some(offset)) = (&view.binlog_file, view.binlog_pos) {
-        put(line, "position", &format!("{file}:{offset}"));
+        write_field(line, "position", &format!("{file}:{offset}"));
     }
     // Show the received and read GTID sets only if they differ from the applied set.
     let sets = [("applied", &view.applied), ("received", &view.received), ("read", &view.read)];
@@ -293,7 +293,7 @@ fn position(line: &mut String, view: &PositionView, width: u16) {
         if let Some(set) = set
             && (at == 0 || Some(set) != view.applied.as_ref())
         {
-            put(line, label, &shortened(set, usize::from(width).saturating_sub(LABEL_WIDTH)));
+            write_field(line, label, &shortened(set, usize::from(width).saturating_sub(LABEL_WIDTH)));
         }
     }
 }
@@ -316,11 +316,11 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
         .filter(|_| done < tables)
         .map(|ms| format!(", about {} left", duration_ms(ms)))
         .unwrap_or_default();
-    put(line, "copy", &format!("{done} of {tables} tables, {rows}{of} rows{eta}"));
+    write_field(line, "copy", &format!("{done} of {tables} tables, {rows}{of} rows{eta}"));
     if let Some(held) = &view.held {
         let (lag, most) = (duration_ms(held.lag_ms), duration_ms(held.lag_max_ms));
         let text = format!("held: lag {lag}; continues when the lag is at most {most}");
-        put_wrapped(line, "", &text, width);
+        write_wrapped(line, "", &text, width);
     }
     let open: Vec<&TableProgress> = view.tables_detail.iter().filter(|t| t.state != "done").collect();
     if open.is_empty() {
@@ -338,7 +338,7 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
     });
     line.push_str(&table(&["", "TABLE", "STATE", "ROWS", "OF ABOUT"], rows, width));
     if open.len() > LIST_MAX {
-        put(line, "", &format!("and {} more", open.len() - LIST_MAX));
+        write_field(line, "", &format!("and {} more", open.len() - LIST_MAX));
     }
 }
 
@@ -350,10 +350,10 @@ fn totals(line: &mut String, view: &TotalsView) {
             plural(rows, "row"),
             plural(groups, "commit")
         );
-        put(line, "total", &text);
+        write_field(line, "total", &text);
     }
     if let (Some(raw), Some(wire)) = (view.bytes_raw, view.bytes_wire) {
-        put(line, "link", &format!("{} sent for {} of changes", bytes(wire), bytes(raw)));
+        write_field(line, "link", &format!("{} sent for {} of changes", bytes(wire), bytes(raw)));
     }
     let events = [
         ("conflict", view.conflicts),
@@ -362,12 +362,12 @@ fn totals(line: &mut String, view: &TotalsView) {
     ];
     let counts: Vec<String> = events.iter().filter_map(|(word, n)| n.map(|n| plural(n, word))).collect();
     if !counts.is_empty() {
-        put(line, "troubles", &counts.join(", "));
+        write_field(line, "troubles", &counts.join(", "));
     }
 }
 
 /// Appends the progress of the large transaction that is being applied.
-fn put_large_transaction(line: &mut String, view: &StatusView, width: u16) {
+fn write_large_transaction(line: &mut String, view: &StatusView, width: u16) {
     if let Some(large) = &view.transaction {
         let size = if large.bytes > 0 {
             format!(" ({})", bytes(large.bytes))
@@ -379,12 +379,12 @@ fn put_large_transaction(line: &mut String, view: &StatusView, width: u16) {
             large.gtid,
             count(large.rows)
         );
-        put_wrapped(line, "applying", &text, width);
+        write_wrapped(line, "applying", &text, width);
     }
 }
 
 /// The size of the last minute's commits, and the tables whose rows could not be batched.
-fn put_commits(line: &mut String, view: &StatusView, width: u16) {
+fn write_commits(line: &mut String, view: &StatusView, width: u16) {
     if let Some(recent) = &view.commits {
         let text = format!(
             "{} in the last {}, averaging {} transactions and {} row changes (maximum {} and {})",
@@ -395,7 +395,7 @@ fn put_commits(line: &mut String, view: &StatusView, width: u16) {
             count(recent.transactions.largest),
             count(recent.rows.largest)
         );
-        put_wrapped(line, "commits", &text, width);
+        write_wrapped(line, "commits", &text, width);
     }
     for table in view.row_by_row.iter().take(LIST_MAX) {
         let text = format!(
@@ -406,15 +406,15 @@ fn put_commits(line: &mut String, view: &StatusView, width: u16) {
             duration_ms(table.last_ago_ms),
             table.why
         );
-        put_wrapped(line, "row-wise", &text, width);
+        write_wrapped(line, "row-wise", &text, width);
     }
     if view.row_by_row.len() > LIST_MAX {
-        put(line, "", &format!("and {} more tables", view.row_by_row.len() - LIST_MAX));
+        write_field(line, "", &format!("and {} more tables", view.row_by_row.len() - LIST_MAX));
     }
 }
 
 /// The results of the continuous comparison, and their age.
-fn compared(report: &ContinuousReport) -> String {
+fn format_verification(report: &ContinuousReport) -> String {
     let equal = |differences: u64| match differences {
         0 => "equal".to_owned(),
         1 => "1 row differs".to_owned(),
@@ -487,7 +487,7 @@ mod tests {
     use crate::core::verify::continuous::PassResult;
 
     #[test]
-    fn a_count_of_one_is_singular() {
+    fn count_of_one_is_singular() {
         let view = TotalsView {
             conflicts: Some(0),
             restarts: Some(2),
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_not_shown_as_zero() {
+    fn unknown_values_are_not_shown_as_zero() {
         let text = StatusView::unmeasured("orders", 1, 1, Desired::Stop).text(80);
         assert_eq!(
             text,
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_could_not_be_compared_is_not_called_equal() {
+    fn uncompared_table_is_not_reported_equal() {
         let report = ContinuousReport {
             last_pass: Some(PassResult {
                 rows: 10,
@@ -520,15 +520,15 @@ mod tests {
             }),
             ..ContinuousReport::default()
         };
-        let text = compared(&report);
+        let text = format_verification(&report);
         assert!(text.starts_with("10 rows "), "{text}");
         assert!(text.contains("; 1 table could not be compared (shop.log: no key)"), "{text}");
     }
 
     #[test]
-    fn a_task_is_placed_on_the_peer_that_runs_it() {
+    fn placement_shows_current_peer() {
         let words = |chosen: &str, why: &str| {
-            placed(&PlacementSummaryView {
+            format_placement(&PlacementSummaryView {
                 task: "sink".into(),
                 chosen: Some(chosen.into()),
                 score: None,
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_held_says_why() {
+    fn suspended_copy_shows_reason() {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.copy = CopyView {
             tables_done: Some(0),
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_error_is_said_once_and_a_solved_one_only_counted() {
+    fn repeated_and_resolved_errors_are_summarized() {
         let error = ErrorReport {
             class: crate::core::disposition::Disposition::Replace,
             repeated: Some(crate::core::job::status::Repeated {
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_gtid_set_is_cut_to_the_screen() {
+    fn long_gtid_set_is_truncated() {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.position.applied = Some("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-140,".repeat(9));
         let text = view.text(80);
@@ -608,15 +608,15 @@ mod tests {
 
     fn shown(sink: &SinkStatus) -> String {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
-        view.absorb(sink);
+        view.fill_from_sink(sink);
         let mut text = String::new();
-        put_large_transaction(&mut text, &view, 200);
-        put_commits(&mut text, &view, 200);
+        write_large_transaction(&mut text, &view, 200);
+        write_commits(&mut text, &view, 200);
         text
     }
 
     #[test]
-    fn commits_are_shown_by_mean_and_largest() {
+    fn shows_mean_and_max_commit_size() {
         let sizes = |mean, largest| Sizes { mean, largest };
         let recent = RecentCommits {
             span_ms: 60_000,
@@ -640,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_whose_rows_go_one_by_one_is_named_with_the_reason() {
+    fn row_by_row_table_shows_reason() {
         let text = shown(&SinkStatus {
             row_by_row: vec![RowByRow {
                 schema: "shop".into(),
@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_transaction_is_shown_with_its_rows_and_bytes() {
+    fn large_transaction_is_shown_with_its_rows_and_bytes() {
         let text = shown(&SinkStatus {
             transaction: Some(LargeTransaction {
                 gtid: "u:7".into(),

@@ -15,8 +15,8 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
-use crate::commands::job_change::living_job;
-use crate::commands::text::{count, put_wrapped, table};
+use crate::commands::job_change::live_job;
+use crate::commands::text::{count, table, write_wrapped};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -27,7 +27,7 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::address;
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::{
-    ColumnDifference, NAMED, NAMED_MAX, NamedDifference, REPAIR_SESSION, Repair, TableResult, VerifyOrder, VerifyReport,
+    ColumnDifference, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport, VerifyRequest,
 };
 use crate::core::verify::suspects::DifferenceKind;
 
@@ -51,7 +51,7 @@ pub struct Verify {
     #[arg(long = "table", value_name = "SCHEMA.TABLE", value_parser = table_name)]
     pub tables: Vec<TableName>,
     /// Compare only a sample of each table, such as 5%
-    #[arg(long, value_name = "PERCENT", value_parser = one_of, default_value = "100%")]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_sample, default_value = "100%")]
     #[serde(rename = "one_of", default = "whole_table", deserialize_with = "read_sample")]
     pub sample: u64,
     /// Maximum rows per second to read on each side; 0 for no limit
@@ -76,8 +76,8 @@ pub struct Verify {
 }
 
 impl Verify {
-    fn order(&self) -> VerifyOrder {
-        VerifyOrder {
+    fn request(&self) -> VerifyRequest {
+        VerifyRequest {
             cutover: None,
             definitions_only: false,
             tables: self.tables.clone(),
@@ -91,7 +91,7 @@ impl Verify {
 
     /// Returns the command that polls the progress of the comparison that this command started.
     #[must_use]
-    pub fn shown(&self) -> Self {
+    pub fn poll_command(&self) -> Self {
         Self {
             show: true,
             stop: false,
@@ -100,7 +100,7 @@ impl Verify {
     }
 
     #[must_use]
-    pub fn stopped(&self) -> Self {
+    pub fn stop_command(&self) -> Self {
         Self {
             stop: true,
             show: false,
@@ -121,15 +121,15 @@ impl PeerCommand for Verify {
         let scope = AccessScope::Job(&self.job);
         let is_repair = self.repair == Repair::Apply && !self.show && !self.stop;
         if is_repair {
-            Access::to_change(Role::Operator, scope)
+            Access::write(Role::Operator, scope)
         } else {
-            Access::to_ask(Role::Operator, scope)
+            Access::probe(Role::Operator, scope)
         }
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<VerifyView, CommandError> {
-        let record = living_job(peer, &self.job)?;
-        let order = (!self.show).then(|| self.order());
+        let record = live_job(peer, &self.job)?;
+        let order = (!self.show).then(|| self.request());
         if order
             .as_ref()
             .is_some_and(|order| order.repair == Repair::Apply && !order.stop)
@@ -263,11 +263,11 @@ impl AnswerText for VerifyView {
             result
                 .definition_differences
                 .iter()
-                .for_each(|found| put_wrapped(&mut text, "", found, width));
+                .for_each(|found| write_wrapped(&mut text, "", found, width));
             result
                 .definition_notes
                 .iter()
-                .for_each(|note| put_wrapped(&mut text, "note", note, width));
+                .for_each(|note| write_wrapped(&mut text, "note", note, width));
         }
         let mut named = report.tables.iter().flat_map(|result| &result.named);
         if named.any(|found| found.statement.is_some()) {
@@ -278,7 +278,7 @@ impl AnswerText for VerifyView {
             let values = if has_values { ": source -> target" } else { "" };
             let _ = writeln!(text, "{}{values}", result.source);
             for found in &result.named {
-                put_wrapped(&mut text, "", &difference(found), width);
+                write_wrapped(&mut text, "", &difference(found), width);
                 if let Some(statement) = &found.statement {
                     let _ = writeln!(text, "{statement};");
                 }
@@ -286,7 +286,7 @@ impl AnswerText for VerifyView {
             let named: u64 = result.named.iter().map(|found| found.rows).sum();
             match result.differences.saturating_sub(named) {
                 0 => {}
-                more => put_wrapped(
+                more => write_wrapped(
                     &mut text,
                     "",
                     &format!("{more} more; `--limit` lists up to {NAMED_MAX}"),
@@ -295,7 +295,7 @@ impl AnswerText for VerifyView {
             }
         }
         if let Some(reason) = &report.reason {
-            put_wrapped(
+            write_wrapped(
                 &mut text,
                 "ended",
                 &format!("{reason}; run the same command to continue"),
@@ -312,7 +312,7 @@ impl AnswerText for VerifyView {
     }
 }
 
-fn verdict(result: &TableResult, order: &VerifyOrder) -> String {
+fn verdict(result: &TableResult, order: &VerifyRequest) -> String {
     if let Some(reason) = &result.left_out {
         return format!("not compared: {reason}");
     }
@@ -343,7 +343,7 @@ fn verdict(result: &TableResult, order: &VerifyOrder) -> String {
     }
 }
 
-fn difference(found: &NamedDifference) -> String {
+fn difference(found: &ListedDifference) -> String {
     let what = match found.kind {
         DifferenceKind::Missing => "missing on the target".to_owned(),
         DifferenceKind::Extra => "only on the target".to_owned(),
@@ -427,7 +427,7 @@ fn read_sample<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Err
 }
 
 /// Parses a percentage as a sampling ratio of one in N: `5%` returns 20.
-fn one_of(text: &str) -> Result<u64, CommandError> {
+fn parse_sample(text: &str) -> Result<u64, CommandError> {
     let percent = text.strip_suffix('%').unwrap_or(text).trim().parse::<f64>().ok();
     match percent.filter(|percent| (0.1..=100.0).contains(percent)) {
         Some(percent) => Ok((100.0 / percent).round() as u64),
@@ -445,28 +445,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_is_one_of_so_many_ranges() {
-        let parts = ["5%", "100%", "33", "0.1%"].map(|text| one_of(text).expect(text));
+    fn parses_sample_percentage() {
+        let parts = ["5%", "100%", "33", "0.1%"].map(|text| parse_sample(text).expect(text));
         assert_eq!(parts, [20, 1, 3, 1000]);
-        assert!(one_of("0%").is_err() && one_of("all").is_err() && table_name("orders").is_err());
+        assert!(parse_sample("0%").is_err() && parse_sample("all").is_err() && table_name("orders").is_err());
     }
 
     #[test]
-    fn p9_a_table_whose_rows_were_not_read_is_not_called_equal() {
+    fn p9_unread_table_is_not_reported_equal() {
         let result = TableResult {
             is_done: true,
             ..TableResult::default()
         };
-        let order = VerifyOrder {
+        let order = VerifyRequest {
             definitions_only: true,
-            ..VerifyOrder::default()
+            ..VerifyRequest::default()
         };
         assert_eq!(verdict(&result, &order), "same definition; rows not compared");
     }
 
     #[test]
-    fn the_text_says_what_differs_and_where() {
-        let named = |key: &str, kind| NamedDifference {
+    fn output_lists_differences() {
+        let named = |key: &str, kind| ListedDifference {
             key: key.into(),
             kind,
             rows: 1,
@@ -490,7 +490,7 @@ mod tests {
             differences: 3,
             named: vec![
                 named("id=7", DifferenceKind::Missing),
-                NamedDifference {
+                ListedDifference {
                     columns: vec![amount, note],
                     ..named("id=9", DifferenceKind::Different)
                 },

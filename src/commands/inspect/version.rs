@@ -21,7 +21,7 @@ impl PeerCommand for Version {
     const ROUTES: &'static [Route] = &[Route::get("/v1/version").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Cluster)
+        Access::read(Role::Viewer, AccessScope::Cluster)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<VersionView, CommandError> {
@@ -29,7 +29,7 @@ impl PeerCommand for Version {
             name: Some(peer.name().to_owned()),
             id: Some(peer.node().0.clone()),
             cluster: Some(peer.me().cluster_name().to_owned()),
-            ..VersionView::of_this_program()
+            ..VersionView::local()
         })
     }
 }
@@ -45,7 +45,7 @@ pub struct VersionView {
 
 impl VersionView {
     /// Returns this program's version, without asking a peer.
-    pub fn of_this_program() -> Self {
+    pub fn local() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             name: None,

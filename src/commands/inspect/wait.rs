@@ -24,7 +24,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// The longest wait within one request.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub struct WaitForGtids {
     /// A position of the source: @@gtid_executed, @@gtid_binlog_pos of MariaDB, or FILE:OFFSET without GTIDs
     #[arg(long, value_name = "SET", value_parser = gtid_set)]
     #[serde(deserialize_with = "read_gtid_set")]
-    pub gtid: GtidSet,
+    pub gtid: TransactionSet,
     /// Maximum time to wait; at most 5 s in the shell and over HTTP
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "TIME")]
     #[serde(default, rename = "timeout_ms", serialize_with = "write_ms", deserialize_with = "read_ms")]
@@ -53,8 +53,8 @@ pub struct WaitForGtids {
 
 /// Parses a GTID set. An empty set is refused, because it usually means that the calling script's query for the position has
 /// failed. A literal `\n` is removed, because the `mysql` client prints line breaks that way.
-fn gtid_set(text: &str) -> Result<GtidSet, String> {
-    let set = GtidSet::parse(&text.replace("\\n", "")).map_err(|error| error.to_string())?;
+fn gtid_set(text: &str) -> Result<TransactionSet, String> {
+    let set = TransactionSet::parse(&text.replace("\\n", "")).map_err(|error| error.to_string())?;
     if set.is_empty() {
         Err("the set is empty, expected a GTID set such as `UUID:1-140`".into())
     } else {
@@ -62,7 +62,7 @@ fn gtid_set(text: &str) -> Result<GtidSet, String> {
     }
 }
 
-fn read_gtid_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<GtidSet, D::Error> {
+fn read_gtid_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TransactionSet, D::Error> {
     gtid_set(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
@@ -80,13 +80,13 @@ impl PeerCommand for WaitForGtids {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/wait").json()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+        Access::read(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<WaitView, CommandError> {
         let deadline = Instant::now() + self.timeout.min(WAIT_MAX);
         loop {
-            let view = WaitView::of(Status { job: self.job.clone() }.run(peer).await?, &self.gtid);
+            let view = WaitView::new(Status { job: self.job.clone() }.run(peer).await?, &self.gtid);
             if !view.is_pending() || Instant::now() >= deadline {
                 return Ok(view);
             }
@@ -108,8 +108,8 @@ pub struct WaitView {
 
 impl WaitView {
     /// Compares the status of a job with the GTIDs that are waited for.
-    pub fn of(status: StatusView, wanted: &GtidSet) -> Self {
-        let applied = status.position.applied.and_then(|text| GtidSet::parse(&text).ok());
+    pub fn new(status: StatusView, wanted: &TransactionSet) -> Self {
+        let applied = status.position.applied.and_then(|text| TransactionSet::parse(&text).ok());
         let missing = wanted.subtract(&applied.unwrap_or_default());
         // Also check the copy progress that the sink reports. The job's state arrives by gossip, and may not yet reflect a table
         // that was just added.

@@ -16,9 +16,9 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::plan::update_recheck;
 use crate::commands::job::submit::json_of;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::text::wrapped;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::cluster::needs_login;
 use crate::core::check::finding::Severity;
@@ -63,10 +63,10 @@ impl PeerCommand for Check {
     type Answer = CheckView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/check").text_body("file").query()];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::to_ask(Role::Operator, AccessScope::Text)
+        Access::probe(Role::Operator, AccessScope::Text)
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
@@ -75,18 +75,18 @@ impl PeerCommand for Check {
 
     async fn run(self, peer: &PeerHandle) -> Result<CheckView, CommandError> {
         let (notes, spec) = (self.file.notes(), self.file.parse().await?);
-        let known = living_job(peer, &spec.name).ok();
+        let known = live_job(peer, &spec.name).ok();
         let mut checks = check_job(peer, &spec, known.is_some()).await;
         // If the job will resume from its previous progress, its tables are expected to exist on the target. The check must not
         // advise removing them.
         let goes_on = |old: &JobRecord| update_recheck(old, &json_of(&spec), &peer.view()) != Recheck::Everything;
         if known.is_some_and(|old| old.claim.is_some() && goes_on(&old)) {
-            checks = checks.of_going_on();
+            checks = checks.for_existing_job();
         }
         checks.0.extend(notes);
         Ok(CheckView {
             all: self.all,
-            ..CheckView::of(&spec.name.0, peer.name(), checks)
+            ..CheckView::new(&spec.name.0, peer.name(), checks)
         })
     }
 }
@@ -106,7 +106,7 @@ pub struct CheckView {
 }
 
 impl CheckView {
-    pub fn of(name: &str, as_seen_by: &str, checks: Checks) -> Self {
+    pub fn new(name: &str, as_seen_by: &str, checks: Checks) -> Self {
         Self {
             name: name.to_owned(),
             as_seen_by: as_seen_by.to_owned(),
@@ -117,7 +117,7 @@ impl CheckView {
     }
 
     /// Returns whether `check` failed only as a consequence of a failed login that another check already reports.
-    fn follows(&self, check: &CheckLine) -> bool {
+    fn is_consequence(&self, check: &CheckLine) -> bool {
         let fails = |check: &CheckLine| check.finding.severity == Severity::Fail;
         let Some(side) = needs_login(check.finding.id).filter(|_| fails(check)) else {
             return false;
@@ -131,20 +131,20 @@ impl AnswerText for CheckView {
     /// Failures first, then warnings, then the number of passed checks.
     fn text(&self, width: u16) -> String {
         let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);
-        let following = self.checks.iter().filter(|check| self.follows(check));
+        let following = self.checks.iter().filter(|check| self.is_consequence(check));
         let following: Vec<String> = following.map(|check| check.finding.id.to_string()).collect();
         let (warns, fine) = (of(Severity::Warn).count(), of(Severity::Ok).count());
         let fails = of(Severity::Fail).count() - following.len();
         let verdict = if self.ok { "can run" } else { "cannot run yet" };
         let mut text = format!("{} {verdict}: {fails} FAIL, {warns} warn, {fine} ok\n", self.name);
-        text.push_str(&lines(of(Severity::Fail).filter(|check| !self.follows(check)), width));
+        text.push_str(&lines(of(Severity::Fail).filter(|check| !self.is_consequence(check)), width));
         if !following.is_empty() {
             let head = format!("{:MARGIN$}", "");
             let words = format!(
                 "As a result, no peer can run that side of the job ({}).",
                 following.join(", ")
             );
-            put(&mut text, &head, MARGIN, &words, width);
+            write_indented(&mut text, &head, MARGIN, &words, width);
         }
         text.push_str(&lines(of(Severity::Warn), width));
         if self.all {
@@ -156,7 +156,7 @@ impl AnswerText for CheckView {
             let by = part.first().filter(|check| !check.peer.is_empty());
             let by = by.map(|check| format!(", as {} sees it", check.peer)).unwrap_or_default();
             let side = part.first().map_or("", |check| check.side.as_str());
-            let _ = writeln!(text, "ok    {} of the {side}{by}", counted(part.len()));
+            let _ = writeln!(text, "ok    {} of the {side}{by}", summary_line(part.len()));
         }
         if !fine.is_empty() {
             text.push_str("`peer check FILE --all` also lists the checks that passed\n");
@@ -170,7 +170,7 @@ impl AnswerText for CheckView {
     }
 }
 
-fn counted(checks: usize) -> String {
+fn summary_line(checks: usize) -> String {
     match checks {
         1 => "1 check".to_owned(),
         checks => format!("{checks} checks"),
@@ -186,7 +186,7 @@ pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: 
         let address = finding.object.rsplit(' ').next().unwrap_or_default();
         let found = finding.found.strip_prefix(&format!("`{address}` ")).unwrap_or(&finding.found);
         let words = format!("{}: {found}", finding.object);
-        put(&mut text, &head, MARGIN, &words, width);
+        write_indented(&mut text, &head, MARGIN, &words, width);
         if finding.severity == Severity::Ok {
             continue;
         }
@@ -195,13 +195,13 @@ pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: 
             .filter(|(_, words)| !words.is_empty())
         {
             let head = format!("{:MARGIN$}{label:<10}", "");
-            put(&mut text, &head, DEEP_MARGIN, words, width);
+            write_indented(&mut text, &head, DEEP_MARGIN, words, width);
         }
     }
     text
 }
 
-fn put(text: &mut String, head: &str, margin: usize, words: &str, width: u16) {
+fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, width: u16) {
     let room = usize::from(width).saturating_sub(margin).max(20);
     for (at, row) in wrapped(words, room).iter().enumerate() {
         if at == 0 {
@@ -219,7 +219,7 @@ mod tests {
     use crate::core::check::report::Side;
 
     #[test]
-    fn a_bad_check_shows_what_would_be_right_and_the_statement() {
+    fn failed_check_shows_expected_value_and_fix() {
         let mut checks = Checks::default();
         checks.add(
             Side::Source,
@@ -235,7 +235,7 @@ mod tests {
             "SET PERSIST binlog_format = 'ROW'; -- then let the clients connect anew, all of them that write to it",
         );
         checks.add(Side::Source, "sh-1", [bad]);
-        let view = CheckView::of("orders", "sh-1", checks);
+        let view = CheckView::new("orders", "sh-1", checks);
         let text = view.text(80);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "orders cannot run yet: 1 FAIL, 0 warn, 1 ok");
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_login_is_said_once_and_not_for_every_peer() {
+    fn login_failure_is_reported_once() {
         let bad = |id, object: &str, found: &str| Finding::bad(Severity::Fail, id, object, found, "e", "f");
         let mut checks = Checks::default();
         checks.add(
@@ -274,7 +274,7 @@ mod tests {
             "sh-1",
             [bad(ErrorCode::SourcePlacement, "place for the source task", "none")],
         );
-        let text = CheckView::of("orders", "sh-1", checks).text(80);
+        let text = CheckView::new("orders", "sh-1", checks).text(80);
         assert!(text.contains("FAIL  PEER1351  target a:1: answered error 1045\n"), "{text}");
         assert_eq!(text.matches("1045").count(), 1, "{text}");
         assert!(text.contains("(PEER1852)") && text.contains("FAIL  PEER1853"), "{text}");

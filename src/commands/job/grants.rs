@@ -10,7 +10,7 @@ use crate::commands::arguments::{JobText, job_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
@@ -80,9 +80,9 @@ impl PeerCommand for PrintGrants {
 
     fn access(&self) -> Access<'_> {
         match &self.job {
-            JobOrText::Name(job) => Access::to_view(Role::Viewer, AccessScope::Job(job)),
+            JobOrText::Name(job) => Access::read(Role::Viewer, AccessScope::Job(job)),
             // The databases in the text are not contacted, so the viewer role is enough.
-            JobOrText::Text(_) => Access::to_view(Role::Viewer, AccessScope::Jobs),
+            JobOrText::Text(_) => Access::read(Role::Viewer, AccessScope::Jobs),
         }
     }
 
@@ -108,11 +108,11 @@ impl PeerCommand for PrintGrants {
     async fn run(self, peer: &PeerHandle) -> Result<GrantsView, CommandError> {
         let spec = match self.job {
             JobOrText::Text(text) => text.parse().await?,
-            JobOrText::Name(name) => readable_spec(&*living_job(peer, &name)?)?,
+            JobOrText::Name(name) => readable_spec(&*live_job(peer, &name)?)?,
         };
         // Reject names with control characters. In the printed SQL, a line break in a name could end a comment or a `mysql`
         // client command, and inject a statement.
-        let printed = serde_json::to_value(JobGrants::of(&spec)).unwrap_or_default();
+        let printed = serde_json::to_value(JobGrants::new(&spec)).unwrap_or_default();
         if has_control_character(&printed) {
             let fix = "write these grants by hand, or rename the schema";
             return Err(CommandError::usage(
@@ -125,11 +125,11 @@ impl PeerCommand for PrintGrants {
         if self.switch {
             spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
             return Ok(GrantsView {
-                grants: JobGrants::of_switch(&spec),
+                grants: JobGrants::for_switch(&spec),
                 name: spec.name.0,
             });
         }
-        Ok(GrantsView::of(&spec))
+        Ok(GrantsView::new(&spec))
     }
 }
 
@@ -152,10 +152,10 @@ pub struct GrantsView {
 }
 
 impl GrantsView {
-    pub fn of(spec: &JobSpec) -> Self {
+    pub fn new(spec: &JobSpec) -> Self {
         Self {
             name: spec.name.0.clone(),
-            grants: JobGrants::of(spec),
+            grants: JobGrants::new(spec),
         }
     }
 }
@@ -167,7 +167,7 @@ impl AnswerText for GrantsView {
         for (side, account) in [("source", &self.grants.source), ("target", &self.grants.target)] {
             let _ = writeln!(text, "-- On the {side} of {}, {}:", self.name, account.address);
             for need in [GrantNeed::Always, GrantNeed::Sometimes, GrantNeed::CheckOnly] {
-                put_statements(&mut text, account, need);
+                write_statements(&mut text, account, need);
             }
             if side == "source" {
                 text.push('\n');
@@ -177,7 +177,7 @@ impl AnswerText for GrantsView {
     }
 }
 
-fn put_statements(text: &mut String, account: &AccountGrants, need: GrantNeed) {
+fn write_statements(text: &mut String, account: &AccountGrants, need: GrantNeed) {
     let about_check = if need == GrantNeed::CheckOnly { "`peer check` " } else { "" };
     let comment = if need == GrantNeed::Always { "" } else { "-- " };
     let mut reason = "";
@@ -196,8 +196,8 @@ mod tests {
     use crate::core::placement::ranking::tests::spec;
 
     #[test]
-    fn what_is_not_always_needed_is_a_comment() {
-        let text = GrantsView::of(&spec("orders")).text(80);
+    fn optional_grants_are_commented_out() {
+        let text = GrantsView::new(&spec("orders")).text(80);
         assert!(text.starts_with("-- On the source of orders, "), "{text}");
         assert!(
             text.contains("\nGRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "),

@@ -20,7 +20,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::status::Status;
 use crate::commands::job_change::table_error;
 use crate::commands::text::table;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets;
 use crate::core::access::role::Role;
@@ -31,13 +31,13 @@ use crate::core::job::database_group::{DatabaseGroup, unknown_group};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// Maximum members per group, to keep the group's record in the job table small. The value is a guess.
 const MEMBERS_MAX: usize = 32;
 /// How long the old primary may take to respond before it is considered dead. If the old primary has crashed, the switch is
 /// delayed by this timeout.
-const OLD_PRIMARY_TIME_MAX: Duration = Duration::from_secs(2);
+const OLD_PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Manage database groups: a primary and its replicas
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub enum GroupAction {
     /// Create a group, or change its members
     Set(SetGroup),
     /// Point all jobs of a group to another member
-    Switch(SwitchGroup),
+    Switch(SetPrimary),
     /// Remove a group that no job uses
     Remove {
         /// Name of the group
@@ -87,7 +87,7 @@ pub struct SetGroup {
 /// The arguments of `group switch`, which are the body of its request.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SwitchGroup {
+pub struct SetPrimary {
     /// Name of the group
     #[arg(value_parser = label)]
     #[serde(deserialize_with = "read_label")]
@@ -117,17 +117,17 @@ impl PeerCommand for GroupCommand {
         Route::post("/v1/groups/{name}/switch").variant("switch").json(),
         Route::delete("/v1/groups/{name}").variant("remove").lenient(),
     ];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
         match self.action {
-            GroupAction::List => Access::to_view(Role::Viewer, AccessScope::Jobs),
-            GroupAction::Switch(_) => Access::to_change(Role::Operator, AccessScope::Cluster),
-            GroupAction::Set(_) | GroupAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
+            GroupAction::List => Access::read(Role::Viewer, AccessScope::Jobs),
+            GroupAction::Switch(_) => Access::write(Role::Operator, AccessScope::Cluster),
+            GroupAction::Set(_) | GroupAction::Remove { .. } => Access::write(Role::Admin, AccessScope::Cluster),
         }
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         Some(match &self.action {
             GroupAction::List => "list".to_owned(),
             GroupAction::Set(set) => format!(
@@ -154,7 +154,7 @@ impl PeerCommand for GroupCommand {
                 .ok_or_else(|| CommandError::new(CommandErrorKind::Unknown, unknown_group(name)))
         };
         let (group, is_forced) = match self.action {
-            GroupAction::List => return Ok(GroupsView::of(peer, peer.jobs().view().groups(), None)),
+            GroupAction::List => return Ok(GroupsView::new(peer, peer.jobs().view().groups(), None)),
             GroupAction::Set(set) => (with_primary(set.group()?, &set.primary)?, false),
             GroupAction::Switch(switch) => (with_primary(known(&switch.name)?, &switch.member)?, switch.force),
             GroupAction::Remove { name } => (
@@ -170,7 +170,9 @@ impl PeerCommand for GroupCommand {
             .filter(|old| !is_forced && old.primary_address() != group.primary_address())
         {
             let users = users(peer, &group.name);
-            let checks = users.iter().map(|(spec, task)| check_switch(peer, spec, *task, &old, &group));
+            let checks = users
+                .iter()
+                .map(|(spec, task)| check_new_primary(peer, spec, *task, &old, &group));
             join_all(checks)
                 .await
                 .into_iter()
@@ -248,7 +250,7 @@ fn users(peer: &PeerHandle, group: &str) -> Vec<(JobSpec, Task)> {
 }
 
 /// Refuses the switch if a job would lose or miss transactions with the new primary.
-async fn check_switch(
+async fn check_new_primary(
     peer: &PeerHandle,
     spec: &JobSpec,
     task: Task,
@@ -280,9 +282,9 @@ async fn check_switch(
         .run(peer)
         .await
         .ok()
-        .and_then(|status| GtidSet::parse(&status.position.applied?).ok());
+        .and_then(|status| TransactionSet::parse(&status.position.applied?).ok());
     let server = |address| RemoteServer::new(peer, spec, task).at(address);
-    let before = match tokio::time::timeout(OLD_PRIMARY_TIME_MAX, server(old_address).inspect()).await {
+    let before = match tokio::time::timeout(OLD_PRIMARY_TIMEOUT, server(old_address).inspect()).await {
         Ok(Err(fault)) if !is_transient(&fault) => {
             return Err(refuse(
                 redactable!("{from} is running, and may accept writes: {}", fault.found),
@@ -352,7 +354,7 @@ async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView
     group.version = peer.wall_ms().max(before.version + 1);
     let published = peer.jobs().publish(&name, group.write(Incarnation(0))).await;
     let seen_by = published.map_err(|error| table_error(&name, error))?;
-    Ok(GroupsView::of(peer, [group].into_iter(), Some(seen_by)))
+    Ok(GroupsView::new(peer, [group].into_iter(), Some(seen_by)))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -375,7 +377,7 @@ struct GroupView {
 
 impl GroupsView {
     /// Builds the view. A caller who is limited to certain jobs sees only the groups that those jobs use.
-    fn of(peer: &PeerHandle, groups: impl Iterator<Item = DatabaseGroup>, seen_by: Option<usize>) -> Self {
+    fn new(peer: &PeerHandle, groups: impl Iterator<Item = DatabaseGroup>, seen_by: Option<usize>) -> Self {
         let view = |DatabaseGroup {
                         name, members, primary, ..
                     }| GroupView {

@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::target_commands::adopt_in_target;
+use crate::actors::requests::target_commands::fence_target;
 use crate::actors::requests::target_commands::read_fence;
-use crate::actors::requests::target_commands::shut_target;
 use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
-use crate::commands::job_change::{ChangeView, change_job, living_job, refuse_after_switch};
-use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
+use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch};
+use crate::commands::target::{TargetView, endpoint, readable_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -42,7 +42,7 @@ impl PeerCommand for Pause {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/pause")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
@@ -69,11 +69,11 @@ impl PeerCommand for Resume {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resume").query()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         refuse_after_switch(&record)?;
         // Check the holds before adopting a mirrored job. Adoption fences out the job's owner in the other cluster, so refusing
         // the command afterwards would leave the job running in neither cluster.
@@ -88,7 +88,7 @@ impl PeerCommand for Resume {
 }
 
 impl Resume {
-    pub(crate) fn of(job: JobName) -> Self {
+    pub(crate) fn new(job: JobName) -> Self {
         Self { job, expect_holds: None }
     }
 }
@@ -98,7 +98,7 @@ impl Resume {
 async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<TargetView>, CommandError> {
     let Some(from) = record.mirrored_from() else { return Ok(None) };
     let sink = readable_spec(record)?.sink.kind;
-    let failed = |error| not_done(&record.name, &sink, "the job is still stopped", ("resume", ""), error);
+    let failed = |error| target_error(&record.name, &sink, "the job is still stopped", ("resume", ""), error);
     let obstacle = match read_fence(&record.job_id(), &sink).await.map_err(failed)? {
         Some(fence) if fence.owner_name == FenceRow::RETIRED || from.is_switching && fence.instance != *record.instance() => {
             Some((
@@ -146,7 +146,7 @@ pub struct Restart {
 }
 
 impl Restart {
-    pub(crate) fn of(job: JobName) -> Self {
+    pub(crate) fn new(job: JobName) -> Self {
         Self { job, expect_holds: None }
     }
 }
@@ -157,7 +157,7 @@ impl PeerCommand for Restart {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/restart").query()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
@@ -199,7 +199,7 @@ impl PeerCommand for Stop {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/stop").query()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
@@ -208,7 +208,7 @@ impl PeerCommand for Stop {
             false => hold_until_resume(peer, &self.job, "").await?,
         };
         if self.fence {
-            end_owner(peer, &self.job, stop).await
+            fence_owner(peer, &self.job, stop).await
         } else {
             Ok(stop)
         }
@@ -222,12 +222,12 @@ pub(super) async fn hold_until_resume(peer: &PeerHandle, job: &JobName, reason: 
 }
 
 /// Fences the job's owner on the target. The job must already have a hold, so that no other peer becomes its owner.
-async fn end_owner(peer: &PeerHandle, job: &JobName, stop: ChangeView) -> Result<ChangeView, CommandError> {
-    let record = living_job(peer, job)?;
+async fn fence_owner(peer: &PeerHandle, job: &JobName, stop: ChangeView) -> Result<ChangeView, CommandError> {
+    let record = live_job(peer, job)?;
     let sink = readable_spec(&record)?.sink.kind;
     let left = "the job is held, but its owner was not fenced";
-    let ended = shut_target(peer, &record, &sink).await;
-    let ended = ended.map_err(|error| not_done(job, &sink, left, ("stop", "--fence"), error))?;
+    let ended = fence_target(peer, &record, &sink).await;
+    let ended = ended.map_err(|error| target_error(job, &sink, left, ("stop", "--fence"), error))?;
     let target = TargetView {
         endpoint: endpoint(&sink),
         ended_owner: ended.as_ref().and_then(|ended| {

@@ -17,22 +17,22 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::next_version;
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
-use crate::core::job::merge::{Effective, effective};
+use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{ChosenPeer, SinkSpec, Task};
 use crate::core::placement::ranking::Outcome;
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
 
 /// Maximum duration of a handover. Stopping the task may take 5 s, and the takeover another 5 s.
-const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Move a job's sink or source task to another peer
@@ -59,10 +59,10 @@ impl PeerCommand for MoveTask {
     type Answer = MoveView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/move").json()];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<MoveView, CommandError> {
@@ -104,8 +104,8 @@ pub struct MoveView {
 impl MoveView {
     /// Checks that the destination peer is eligible for the task and can reach its database. Returns that peer's id.
     async fn check(&self, own: &PeerHandle) -> Result<NodeId, CommandError> {
-        let record = living_job(own, &self.name)?;
-        if !matches!(effective(&record), Effective::Run(_)) {
+        let record = live_job(own, &self.name)?;
+        if !matches!(effective(&record), EffectiveState::Run(_)) {
             return Err(self.refusal(
                 "the job is not running",
                 "see `peer status`; a task can be moved only while its job is running",
@@ -113,7 +113,7 @@ impl MoveView {
         }
         let mut spec = readable_spec(&record)?;
         (spec.source.preferences.chosen, spec.sink.preferences.chosen) = (None, None);
-        let placed = Placed::of(
+        let placed = JobRankings::new(
             &spec,
             &own.view().roster,
             runner(&record, Task::Sink),
@@ -152,11 +152,11 @@ impl MoveView {
             name: self.peer.clone(),
             is_moving,
         };
-        let has_arrived = || living_job(own, &self.name).is_ok_and(|record| runner(&record, self.task) == Some(node));
+        let has_arrived = || live_job(own, &self.name).is_ok_and(|record| runner(&record, self.task) == Some(node));
         if !has_arrived() {
             next_version(own, &self.name, JobTableChange::Prefer(self.task, Some(chosen(true)))).await?;
         }
-        let deadline = Instant::now() + MOVE_TIME_MAX;
+        let deadline = Instant::now() + MOVE_TIMEOUT;
         while !has_arrived() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }

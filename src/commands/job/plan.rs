@@ -13,30 +13,30 @@ use serde_json::Value;
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
-use crate::actors::requests::job_overlap::job_clashes;
+use crate::actors::requests::job_overlap::overlap_findings;
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job::resync::shared_copied_again;
+use crate::commands::job::resync::check_shared_resyncs;
 use crate::commands::job::submit::json_of;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
-use crate::commands::text::{count, plural, put, put_wrapped};
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::text::{count, plural, write_field, write_wrapped};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::finding::{Finding, Severity, faults};
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::check::report::{CheckLine, Checks};
 use crate::core::check::table_plan::{ColumnPlan, TablePlan};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobSummary;
-use crate::core::job::merge::{Effective, with_orders};
+use crate::core::job::merge::{EffectiveState, with_resyncs};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::scope::job_scope::ScopeEffect;
 
 const HELP: &str = "\
@@ -75,10 +75,10 @@ impl PeerCommand for Plan {
     type Answer = PlanView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/plan").text_body("file").lenient()];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::to_ask(Role::Viewer, AccessScope::Text)
+        Access::probe(Role::Viewer, AccessScope::Text)
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
@@ -90,7 +90,7 @@ impl PeerCommand for Plan {
         let (table, view) = (peer.jobs().view(), peer.view());
         let old = table.get(&spec.name).filter(|record| record.is_alive());
         let old = old.map(AsRef::as_ref);
-        let mut plan = plan_view(&spec, old, &view, table.root(), peer.name());
+        let mut plan = plan_view(&spec, old, &view, table.root_hash(), peer.name());
         let before = old.and_then(|old| spec_with_progress(old, &view));
         let (mut tables, planned) = tokio::join!(planned_tables(peer.me(), &spec), async {
             match &before {
@@ -104,20 +104,20 @@ impl PeerCommand for Plan {
         }
         // If the source could not be queried, fall back to the tables that the job file names.
         let own = if tables.own.is_empty() {
-            Own::named(&spec)
+            JobTableInfo::named(&spec)
         } else {
             tables.own.clone()
         };
         if let Some(scope) = &scope {
-            plan.faults.extend(shared_copied_again(peer, scope, &spec, &own).await);
+            plan.faults.extend(check_shared_resyncs(peer, scope, &spec, &own).await);
         }
-        let others = job_clashes(peer, &spec, &own).await;
+        let others = overlap_findings(peer, &spec, &own).await;
         let json = json_of(&spec);
         let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
         (plan.tables, plan.tables_faults) = (tables.tables, tables.faults);
         let mut plan = plan.with_other_jobs(others, begins);
         // The check reads row data, so it is skipped for viewers.
-        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().may(Role::Operator))
+        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().has_role(Role::Operator))
             && let Err(refusal) = check_update(peer, old, &spec).await
         {
             (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
@@ -206,13 +206,13 @@ pub struct TableDigestView {
 /// Computes the effect of submitting `spec` over the job `old`. `root` is the digest of this peer's job table.
 fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: &str, as_seen_by: &str) -> PlanView {
     let seen = old.map(|record| view.summary(record));
-    let standing = seen.as_ref().map_or(UpdateBase::Fresh, standing);
+    let standing = seen.as_ref().map_or(UpdateBase::Fresh, update_base);
     let json = json_of(spec);
     let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
     let faults = refusals(&spec.name.0, &found);
     let claim = seen.as_ref().and_then(|seen| seen.claim);
     let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
-    let placed = Placed::of(spec, &view.roster, owner, source);
+    let placed = JobRankings::new(spec, &view.roster, owner, source);
     PlanView {
         name: spec.name.0.clone(),
         as_seen_by: as_seen_by.to_owned(),
@@ -235,10 +235,10 @@ fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: 
     }
 }
 
-fn standing(seen: &JobSummary<'_>) -> UpdateBase {
+fn update_base(seen: &JobSummary<'_>) -> UpdateBase {
     match (&seen.record.claim, &seen.claim, &seen.effective) {
         (None, ..) => UpdateBase::Fresh,
-        (Some(_), Some(_), Effective::Run(_)) => UpdateBase::Running,
+        (Some(_), Some(_), EffectiveState::Run(_)) => UpdateBase::Running,
         _ => UpdateBase::Idle,
     }
 }
@@ -305,8 +305,8 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
     let checks = check_job(peer, spec, true).await;
     warnings_or_refusal(match recheck {
         Recheck::None | Recheck::Everything => checks,
-        Recheck::Databases => checks.of_going_on(),
-        Recheck::Tables => checks.of_other_tables(),
+        Recheck::Databases => checks.for_existing_job(),
+        Recheck::Tables => checks.for_added_tables(),
     })
 }
 
@@ -314,7 +314,7 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
 pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
     let refusals = checks.refusals();
     if refusals.is_empty() {
-        Ok(checks.remarks())
+        Ok(checks.warnings())
     } else {
         Err(CommandError::invalid(refusals))
     }
@@ -322,24 +322,24 @@ pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, Comm
 
 /// The checks to run before `old` is updated to `new`.
 pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Recheck {
-    let standing = standing(&view.summary(old));
+    let standing = update_base(&view.summary(old));
     recheck(&update_of(old, new, standing), standing)
 }
 
 /// The faults that prevent updating `old` to `new`, as far as this peer knows; empty if there are none.
 pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
-    let standing = standing(&view.summary(old));
+    let standing = update_base(&view.summary(old));
     refusals(&old.name.0, &update_of(old, new, standing))
 }
 
 fn update_of(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
-    let (entry, new) = (old.newest_spec().map(|(_, entry)| entry), with_orders(new.clone(), old));
+    let (entry, new) = (old.newest_spec().map(|(_, entry)| entry), with_resyncs(new.clone(), old));
     entry.map_or_else(Vec::new, |entry| differences(&entry.spec, &new, standing))
 }
 
 /// Returns the job's current spec if the target may already have progress for the job.
 pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<JobSpec> {
-    let has_progress = standing(&view.summary(old)) != UpdateBase::Fresh;
+    let has_progress = update_base(&view.summary(old)) != UpdateBase::Fresh;
     let (_, entry) = old.newest_spec().filter(|_| has_progress)?;
     // If this version of `peer` cannot parse the spec, return `None`. The caller then does not compare the old and new tables.
     serde_json::from_value(entry.spec.clone()).ok()
@@ -348,20 +348,20 @@ pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<
 impl AnswerText for PlanView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
-        put(&mut text, "plan", &format!("{}, as seen by {}", self.name, self.as_seen_by));
-        put_wrapped(&mut text, "result", &result(self), width);
+        write_field(&mut text, "plan", &format!("{}, as seen by {}", self.name, self.as_seen_by));
+        write_wrapped(&mut text, "result", &result(self), width);
         for difference in self.differences.iter().take(DIFFERENCES_MAX) {
             let words = format!("{}: {}", impact(&difference.impact), difference.text);
-            put_wrapped(&mut text, "change", &words, width);
-            put_wrapped(&mut text, "", &difference.note, width);
+            write_wrapped(&mut text, "change", &words, width);
+            write_wrapped(&mut text, "", &difference.note, width);
         }
         let more = self.differences.len().saturating_sub(DIFFERENCES_MAX);
         if more > 0 {
-            put(&mut text, "", &format!("and {more} more"));
+            write_field(&mut text, "", &format!("and {more} more"));
         }
         let digest: String = self.table.digest.chars().take(DIGEST_DIGITS).collect();
         let (agree, peers) = (self.table.agree, self.table.peers);
-        put_wrapped(
+        write_wrapped(
             &mut text,
             "table",
             &format!("job table {digest}; identical on {agree} of {peers} live peers"),
@@ -371,7 +371,7 @@ impl AnswerText for PlanView {
         text.push('\n');
         text.push_str(&placement_text(&self.placement, &self.placement_summary, width));
         let note = "an eligible peer may still lack a secret; `peer check` tests the logins";
-        put_wrapped(&mut text, "note", note, width);
+        write_wrapped(&mut text, "note", note, width);
         text
     }
 
@@ -384,14 +384,14 @@ impl AnswerText for PlanView {
 fn tables(text: &mut String, view: &PlanView, width: u16) {
     for fault in &view.tables_faults {
         let words = format!("{} {}: {}; {}", fault.code, fault.object, fault.found, fault.fix);
-        put_wrapped(text, "tables", &words, width);
+        write_wrapped(text, "tables", &words, width);
     }
     let of_plan = view.tables.as_deref().unwrap_or_default();
     effects(text, of_plan, width);
     let is_left = |table: &&TablePlan| table.effect != Some(ScopeEffect::Leaves);
     let all: Vec<&TablePlan> = of_plan.iter().filter(is_left).collect();
     if view.tables.is_some() && all.is_empty() {
-        put_wrapped(
+        write_wrapped(
             text,
             "tables",
             "no table of the source matches yet; a matching table is replicated once it is created",
@@ -400,11 +400,11 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
     }
     let mut label = "tables";
     for table in all.iter().take(TABLES_MAX) {
-        put_wrapped(text, std::mem::take(&mut label), &way(table), width);
+        write_wrapped(text, std::mem::take(&mut label), &format_mapping(table), width);
     }
     let more = all.len().saturating_sub(TABLES_MAX);
     if more > 0 {
-        put(text, "", &format!("and {more} more"));
+        write_field(text, "", &format!("and {more} more"));
     }
     for finding in &view.other_jobs {
         let Finding {
@@ -415,9 +415,9 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
             fix,
             ..
         } = finding;
-        put_wrapped(text, "jobs", &format!("{} {id}: {found}", severity.as_str()), width);
+        write_wrapped(text, "jobs", &format!("{} {id}: {found}", severity.as_str()), width);
         if *severity > Severity::Ok {
-            put_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
+            write_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
         }
     }
 }
@@ -442,7 +442,7 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
         } else {
             "again"
         };
-        put_wrapped(
+        write_wrapped(
             text,
             std::mem::take(&mut label),
             &format!("{} ({why}), {}", table.source, rows(table)),
@@ -451,7 +451,7 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
     }
     if copied.len() > 1 {
         let all = copied.iter().filter_map(|table| table.rows_estimate).sum();
-        put_wrapped(
+        write_wrapped(
             text,
             "",
             &format!("{} tables, about {} rows in total", copied.len(), count(all)),
@@ -460,9 +460,9 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
     }
     if !leaving.is_empty() {
         let shown = leaving.iter().take(TABLES_MAX).copied().collect::<Vec<_>>().join(", ");
-        put_wrapped(text, "leaving", &format!("{shown}; their rows on the target are kept"), width);
+        write_wrapped(text, "leaving", &format!("{shown}; their rows on the target are kept"), width);
     }
-    put(
+    write_field(
         text,
         "others",
         &format!("{} tables keep replicating", of(ScopeEffect::Stays).count()),
@@ -470,7 +470,7 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
 }
 
 /// Formats a table's mapping: `shop.orders -> shop_dr.orders (id, total as amount) where id < 10`.
-fn way(table: &TablePlan) -> String {
+fn format_mapping(table: &TablePlan) -> String {
     let mut words = match &table.topic {
         Some(topic) => format!("{} -> topic {topic}", table.source),
         None => format!("{} -> {}", table.source, table.target),
@@ -520,7 +520,7 @@ mod tests {
     use super::*;
     use crate::config::job::parse_job;
     use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
-    use crate::core::job::operations::{self as operations, Actor, Written};
+    use crate::core::job::operations::{self as operations, Actor, WriteResult};
     use crate::core::job::record::Claim;
     use crate::core::member::{Member, MemberState};
     use crate::core::placement::summary::VerdictTotals;
@@ -544,7 +544,7 @@ mod tests {
         };
         let json = serde_json::to_value(spec).expect("json");
         match operations::submit(None, &JobName("orders".into()), json, JobInstanceId("1".into()), &mut actor) {
-            Ok(Written::Changed(record)) => record,
+            Ok(WriteResult::Changed(record)) => record,
             other => panic!("{other:?}"),
         }
     }
@@ -602,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_job_has_a_place_and_no_differences() {
+    fn new_job_has_placement_and_no_differences() {
         let plan = plan(&spec("a", "0"), None);
         assert_eq!((plan.result, plan.version, plan.running), (PlanResult::Create, None, false));
         assert!(plan.differences.is_empty() && plan.faults.is_empty());
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_content_changes_nothing_and_another_says_what_it_costs() {
+    fn only_changed_spec_reports_impact() {
         let old = claimed(&submitted(&spec("a", "0")), "bj-2");
         assert_eq!(plan(&spec("a", "0"), Some(&old)).result, PlanResult::Unchanged);
         let plan = plan(&spec("a", "3 MB/s"), Some(&old));
@@ -630,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_and_a_submit_refuse_the_same() {
+    fn plan_and_submit_reject_same_updates() {
         let old = claimed(&submitted(&spec("a", "0")), "bj-2");
         let mut other_tables = spec("a", "0");
         other_tables.tables[0].table = "u".into();
@@ -652,7 +652,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refused_field_is_shown_with_what_to_do() {
+    fn rejected_fields_show_fixes() {
         let spec = serde_json::to_value(spec("a", "0")).expect("json");
         let faults = |new: &Value, standing| refusals("orders", &differences(&spec, new, standing));
         let mut new = spec.clone();
@@ -677,7 +677,7 @@ mod tests {
     }
 
     #[test]
-    fn another_source_is_refused_once_the_job_was_owned() {
+    fn source_change_is_rejected_after_first_run() {
         let old = submitted(&spec("a", "0"));
         assert_eq!(plan(&spec("c", "0"), Some(&old)).result, PlanResult::Update);
         let plan = plan(&spec("c", "0"), Some(&claimed(&old, "sh-1")));
@@ -759,7 +759,7 @@ mod tests {
     }
 
     #[test]
-    fn the_screen_says_result_cost_table_place_and_totals() {
+    fn output_has_all_sections() {
         let text = answer().text(80);
         for expected in [
             "orders, as seen by bj-1",
@@ -783,7 +783,7 @@ mod tests {
     }
 
     #[test]
-    fn each_result_has_its_words() {
+    fn every_result_has_description() {
         let words = |result| {
             let mut view = answer();
             view.result = result;

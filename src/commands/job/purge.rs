@@ -14,8 +14,8 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::refuse_during_switch;
-use crate::commands::job_change::{ChangeView, change_job, living_job};
-use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
+use crate::commands::job_change::{ChangeView, change_job, live_job};
+use crate::commands::target::{TargetView, endpoint, readable_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::pair;
@@ -46,7 +46,7 @@ impl PeerCommand for Purge {
     const ROUTES: &'static [Route] = &[Route::delete("/v1/jobs/{job}").query()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {
@@ -62,7 +62,7 @@ impl PeerCommand for Purge {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        refuse_during_switch(&*living_job(peer, &self.job)?)?;
+        refuse_during_switch(&*live_job(peer, &self.job)?)?;
         if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {
             return Err(CommandError::exists(pair::still_needed(&self.job, &other.name)));
         }
@@ -77,11 +77,11 @@ impl PeerCommand for Purge {
 /// exists and the command can be retried.
 async fn purge_with_target(peer: &PeerHandle, job: &JobName) -> Result<ChangeView, CommandError> {
     hold_until_resume(peer, job, "purge --target").await?;
-    let record = living_job(peer, job)?;
+    let record = live_job(peer, job)?;
     let sink = readable_spec(&record)?.sink.kind;
     let left = "the job is held, but was not purged";
     let forgot = purge_target(peer, &record, &sink).await;
-    let forgot = forgot.map_err(|error| not_done(job, &sink, left, ("purge", "--target"), error))?;
+    let forgot = forgot.map_err(|error| target_error(job, &sink, left, ("purge", "--target"), error))?;
     let purged = change_job(peer, job, JobTableChange::Purge, "purge", None).await?;
     let target = TargetView {
         endpoint: endpoint(&sink),

@@ -11,15 +11,15 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
-use crate::commands::job_change::{ChangeView, change_job, living_job};
+use crate::commands::job_change::{ChangeView, change_job, live_job};
 use crate::core::access::role::Role;
 use crate::core::apply::conflict::{ConflictKind, OnConflict};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::register::Register;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 
 const HELP: &str = "\
 Example: peer resolve orders --keep source
@@ -57,17 +57,17 @@ impl PeerCommand for ResolveConflict {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resolve").json()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         let conflicts = inspect_target(peer, &record).await?.list.conflicts;
         let is_meant = |gtid: &String| self.gtid.as_ref().is_none_or(|wanted| wanted == gtid);
         let paused = conflicts
             .iter()
             .find(|conflict| conflict.decision == OnConflict::Pause.decision() && is_meant(&conflict.gtid));
-        let Some(gtid) = paused.and_then(|conflict| Gtid::parse(&conflict.gtid).ok()) else {
+        let Some(gtid) = paused.and_then(|conflict| TransactionId::parse(&conflict.gtid).ok()) else {
             let fix = format!(
                 "see `peer conflicts {}`. If the conflict occurred while a table was being copied, correct the target and run \
                  `peer resume`",
@@ -98,8 +98,8 @@ impl PeerCommand for ResolveConflict {
                 fix,
             )));
         }
-        let order = ConflictOrder {
-            number: ConflictOrder::of(&record).map_or(1, |last| last.number.saturating_add(1)),
+        let order = ResolveRequest {
+            number: ResolveRequest::of(&record).map_or(1, |last| last.number.saturating_add(1)),
             gtid,
             policy: match self.keep {
                 KeptSide::Source => OnConflict::SourceWins,

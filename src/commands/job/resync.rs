@@ -17,10 +17,10 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, next_version};
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
 use crate::core::access::role::Role;
-use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
@@ -75,7 +75,7 @@ impl PeerCommand for Resync {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resync").json().lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {
@@ -91,7 +91,7 @@ impl PeerCommand for Resync {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         let spec = readable_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
         let own = job_tables(peer.me(), &spec).await;
@@ -99,7 +99,7 @@ impl PeerCommand for Resync {
             .tables
             .iter()
             .filter_map(|table| choose_one(&spec.tables, &spec.selection, table));
-        let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
+        let asked: Vec<JobTableInfo> = asked.map(|chosen| JobTableInfo::new(&chosen, None)).collect();
         let writers = writers_of_cluster(peer.jobs(), &spec, &asked).await;
         faults.extend(shared_tables(&spec, &asked, &own, &writers));
         Faults(faults).or(()).map_err(CommandError::invalid)?;
@@ -109,22 +109,27 @@ impl PeerCommand for Resync {
 
 /// Checks the tables that an update from `before` to `next` would copy again. Returns a fault for each one whose target table has
 /// other writers. `tables` are the tables of `next`.
-pub(super) async fn shared_copied_again(peer: &PeerHandle, before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
-    let again = copied_again(before, next, tables);
+pub(super) async fn check_shared_resyncs(
+    peer: &PeerHandle,
+    before: &JobScope,
+    next: &JobSpec,
+    tables: &[JobTableInfo],
+) -> Vec<Fault> {
+    let again = resynced_tables(before, next, tables);
     shared_tables(next, &again, tables, &writers_of_cluster(peer.jobs(), next, &again).await)
 }
 
-fn copied_again(before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Own> {
+fn resynced_tables(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Vec<JobTableInfo> {
     // Carry over the existing resync requests. A job file never contains them, so `next` lacks them, but an update keeps them.
     let after = JobScope::new(next.tables.clone(), next.selection.clone(), before.resyncs().clone());
-    let is_again = |own: &&Own| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
+    let is_again = |own: &&JobTableInfo| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
     tables.iter().filter(is_again).cloned().collect()
 }
 
 /// Returns a fault for each table in `copied` that shares its table on the target with another writer. `all` lists this job's
 /// tables, and `writers` lists the tables that other jobs write.
-fn shared_tables(spec: &JobSpec, copied: &[Own], all: &[Own], writers: &[OverlappingTable]) -> Vec<Fault> {
-    let fault = |table: &Own| {
+fn shared_tables(spec: &JobSpec, copied: &[JobTableInfo], all: &[JobTableInfo], writers: &[OverlappingTable]) -> Vec<Fault> {
+    let fault = |table: &JobTableInfo| {
         let sibling = all
             .iter()
             .find(|other| other.source != table.source && other.target == table.target);
@@ -140,12 +145,12 @@ fn shared_tables(spec: &JobSpec, copied: &[Own], all: &[Own], writers: &[Overlap
             }
             None => return None,
         };
-        Some(not_again(spec, table, &other))
+        Some(resync_refused(spec, table, &other))
     };
     copied.iter().filter_map(fault).collect()
 }
 
-fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
+fn resync_refused(spec: &JobSpec, table: &JobTableInfo, other: &str) -> Fault {
     Fault::new(
         ErrorCode::SharedTableResync,
         format!("table {}", table.source),
@@ -193,11 +198,11 @@ mod tests {
 
     use super::*;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::scope::merge::Rows;
+    use crate::core::scope::merge::RowSubset;
     use crate::core::scope::selection::{Selection, TablePattern, TableRule};
 
     #[test]
-    fn an_update_does_not_copy_a_table_again_that_others_write_too() {
+    fn update_does_not_resync_shared_table() {
         let scope = |filter: &str| {
             let rule = TableRule {
                 filter: Some(filter.to_owned()),
@@ -213,16 +218,16 @@ mod tests {
             };
             JobScope::new(Vec::new(), selection, BTreeMap::new())
         };
-        let own = |is_merged| Own {
+        let own = |is_merged| JobTableInfo {
             source: TableName::new("s", "t"),
             target: TableName::new("s", "t"),
-            rows: Rows::default(),
+            rows: RowSubset::default(),
             key: None,
             is_merged,
         };
         let faults = |before: &str, next: &str, is_merged| {
             let next = spec("orders").with_scope(&scope(next));
-            shared_tables(&next, &copied_again(&scope(before), &next, &[own(is_merged)]), &[], &[]).len()
+            shared_tables(&next, &resynced_tables(&scope(before), &next, &[own(is_merged)]), &[], &[]).len()
         };
         assert_eq!(faults("id < 10", "id < 20", true), 1);
         assert_eq!(faults("id < 10", "id < 20", false), 0);

@@ -13,9 +13,9 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::plan::check_update;
 use crate::commands::job::submit::{SubmitView, next_version, refuse_update};
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::known_databases::check_spec;
-use crate::commands::{CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
@@ -37,14 +37,14 @@ impl PeerCommand for Revert {
     type Answer = SubmitView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/revert").query()];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
-        let old = living_job(peer, &self.job)?;
+        let old = live_job(peer, &self.job)?;
         let mut warnings = Vec::new();
         if let Ok(wanted) = spec_of(&old, self.version) {
             refuse_update(peer, &old, wanted).await?;

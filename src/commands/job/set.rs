@@ -12,7 +12,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, check_references, next_version};
-use crate::commands::job_change::living_job;
+use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
 use crate::config::job_set::parse_settings;
 use crate::core::access::role::Role;
@@ -54,12 +54,12 @@ impl PeerCommand for Set {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/set").text_body("settings").lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
     /// Keeps the values out of the audit log if the settings are invalid: a rejected value may be a password, and viewers can
     /// read the log.
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         let keys = self
             .settings
             .iter()
@@ -71,15 +71,15 @@ impl PeerCommand for Set {
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
-        let record = living_job(peer, &self.job)?;
-        if let Some(setting) = settings.iter().find(|setting| setting.is_about_conflicts()) {
+        let record = live_job(peer, &self.job)?;
+        if let Some(setting) = settings.iter().find(|setting| setting.affects_conflicts()) {
             readable_spec(&record)?
                 .require_mysql(&format!("`{setting}`"))
                 .map_err(CommandError::invalid)?;
         }
         if let Some((_, newest)) = record.newest_spec() {
             let mut next = newest.spec.clone();
-            settings.iter().for_each(|setting| setting.put(&mut next));
+            settings.iter().for_each(|setting| setting.apply_to(&mut next));
             check_references(peer, &next)?;
         }
         next_version(peer, &self.job, JobTableChange::Set(settings)).await

@@ -11,13 +11,13 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
-use crate::commands::job_change::{ChangeView, change_job, living_job};
+use crate::commands::job_change::{ChangeView, change_job, live_job};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::skip::REASON_CHARS_MAX;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 
 const HELP: &str = "\
 Example: peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"
@@ -38,7 +38,7 @@ pub struct SkipTransaction {
     /// The transaction as `peer status` names it: UUID:NUMBER, DOMAIN-SERVER-NUMBER or FILE:OFFSET
     #[arg(value_parser = one_gtid)]
     #[serde(deserialize_with = "read_one_gtid")]
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// The reason to record in the job's history
     #[arg(long, value_name = "TEXT", value_parser = reason_text)]
     #[serde(deserialize_with = "read_reason_text")]
@@ -51,15 +51,15 @@ impl PeerCommand for SkipTransaction {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/skip").json().lenient()];
 
     fn access(&self) -> Access<'_> {
-        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+        Access::write(Role::Operator, AccessScope::Job(&self.job))
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         Some(format!("{}, because: {}", self.gtid, self.reason))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         if inspect_target(peer, &record).await?.executed.contains(&self.gtid) {
             return Err(CommandError::exists(Fault::new(
                 ErrorCode::TransactionAlreadyApplied,
@@ -97,9 +97,9 @@ fn read_reason_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String
 }
 
 /// Parses the id of exactly one transaction.
-fn one_gtid(text: &str) -> Result<Gtid, CommandError> {
-    Gtid::parse(text.trim()).map_err(|error| {
-        let found = match GtidSet::parse(text) {
+fn one_gtid(text: &str) -> Result<TransactionId, CommandError> {
+    TransactionId::parse(text.trim()).map_err(|error| {
+        let found = match TransactionSet::parse(text) {
             Ok(set) if set.count() != 1 => format!("`{text}`, {} transactions", set.count()),
             _ => error.to_string(),
         };
@@ -113,7 +113,7 @@ fn one_gtid(text: &str) -> Result<Gtid, CommandError> {
     })
 }
 
-fn read_one_gtid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Gtid, D::Error> {
+fn read_one_gtid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TransactionId, D::Error> {
     parse_field(deserializer, one_gtid)
 }
 
@@ -124,7 +124,7 @@ mod tests {
     const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
     #[test]
-    fn a_skip_is_one_transaction_and_a_reason() {
+    fn skip_requires_one_transaction_and_reason() {
         let gtid = one_gtid(&format!("{}:7", UUID.to_uppercase())).expect("one transaction");
         assert_eq!(gtid.to_string(), format!("{UUID}:7"));
         for (gtid, found) in [

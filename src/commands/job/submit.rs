@@ -24,17 +24,17 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::check;
 use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
-use crate::commands::job::resync::shared_copied_again;
-use crate::commands::job_change::{living_job, refuse_during_switch, table_error};
-use crate::commands::target::not_done;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::job::resync::check_shared_resyncs;
+use crate::commands::job_change::{live_job, refuse_during_switch, table_error};
+use crate::commands::target::target_error;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::finding::Severity;
 use crate::core::check::report::{CheckLine, Side};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::{Incarnation, JobId, JobInstanceId, JobName};
-use crate::core::job::merge::with_orders;
+use crate::core::job::merge::with_resyncs;
 use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
@@ -86,12 +86,12 @@ impl PeerCommand for Submit {
     type Answer = SubmitView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs").text_body("file").query()];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
         // `--no-check` requires an admin, because it also skips the check that keeps a job from writing to other jobs' tables.
         let role = if self.no_check { Role::Admin } else { Role::Operator };
-        Access::to_change(role, AccessScope::Text)
+        Access::write(role, AccessScope::Text)
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
@@ -124,7 +124,7 @@ impl PeerCommand for Submit {
             refuse_update(peer, old, &json).await?;
         }
         // Adopt before the job is accepted, so that the peer that starts the job finds the progress already adopted.
-        let adopted_epoch = match self.adopt && self.will_be_taken(old.as_deref(), &json) {
+        let adopted_epoch = match self.adopt && self.would_be_accepted(old.as_deref(), &json) {
             true => adopt(peer, &spec, known.as_deref(), &instance).await?,
             false => None,
         };
@@ -161,7 +161,7 @@ impl Submit {
         if self.no_check {
             return Ok(Vec::new());
         }
-        match living_job(peer, &spec.name) {
+        match live_job(peer, &spec.name) {
             // When progress is adopted, the target's tables are expected to have rows already.
             Err(_) => warnings_or_refusal(check_job(peer, spec, self.adopt).await),
             Ok(old) if self.update => check_update(peer, &old, spec).await,
@@ -170,9 +170,9 @@ impl Submit {
     }
 
     /// Returns whether the job table, in its current state, would accept this job.
-    fn will_be_taken(&self, old: Option<&JobRecord>, json: &Value) -> bool {
+    fn would_be_accepted(&self, old: Option<&JobRecord>, json: &Value) -> bool {
         let Some(old) = old else { return true };
-        let json = with_orders(json.clone(), old);
+        let json = with_resyncs(json.clone(), old);
         let is_same = old.newest_spec().is_some_and(|(_, entry)| entry.spec == json);
         let is_version = self.expect_version.is_none_or(|version| version == old.version());
         is_same || (self.update && is_version)
@@ -203,7 +203,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
         && (&before.tables, &before.selection) != (&new.tables, &new.selection)
     {
         let tables = job_tables(peer.me(), &new).await;
-        faults.extend(shared_copied_again(peer, &before.scope(), &new, &tables).await);
+        faults.extend(check_shared_resyncs(peer, &before.scope(), &new, &tables).await);
     }
     Faults(faults).or(()).map_err(CommandError::exists)
 }
@@ -227,7 +227,7 @@ async fn adopt(
     };
     let adopted = adopt_in_target(peer, job, instance.clone(), &spec.sink.kind).await;
     let left = "nothing was submitted or adopted";
-    let adopted = adopted.map_err(|error| not_done(&spec.name, &spec.sink.kind, left, ("submit", "--adopt"), error))?;
+    let adopted = adopted.map_err(|error| target_error(&spec.name, &spec.sink.kind, left, ("submit", "--adopt"), error))?;
     Ok(adopted.map(|ended| ended.before.epoch.0))
 }
 
@@ -236,7 +236,7 @@ fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> C
         return table_error(&spec.name, error);
     };
     let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
-        differences(&entry.spec, &with_orders(json_of(spec), old))
+        differences(&entry.spec, &with_resyncs(json_of(spec), old))
     });
     CommandError::exists(Fault::new(
         ErrorCode::JobExists,

@@ -16,12 +16,12 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::{change_job, living_job, refuse_after_switch, refuse_during_switch};
+use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch};
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::cutover::failback::failback;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, obstacle};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, switch_refused};
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -104,20 +104,20 @@ impl PeerCommand for Switch {
         Route::get("/v1/jobs/{job}/switch").flag("show").query(),
         Route::post("/v1/jobs/{job}/switch").json(),
     ];
-    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX.saturating_mul(2);
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT.saturating_mul(2);
 
     /// A switch makes a whole server read-only, and starts a job that writes to the old source, so it requires an admin.
     fn access(&self) -> Access<'_> {
         let job = AccessScope::Job(&self.job);
         match self {
-            Self { show: true, .. } => Access::to_view(Role::Operator, job),
-            Self { abort: true, .. } => Access::to_change(Role::Operator, job),
-            Self { check: true, .. } | Self { dry_run: true, .. } => Access::to_ask(Role::Admin, job),
-            _ => Access::to_change(Role::Admin, job),
+            Self { show: true, .. } => Access::read(Role::Operator, job),
+            Self { abort: true, .. } => Access::write(Role::Operator, job),
+            Self { check: true, .. } | Self { dry_run: true, .. } => Access::probe(Role::Admin, job),
+            _ => Access::write(Role::Admin, job),
         }
     }
 
-    fn typed(&self) -> Option<String> {
+    fn audit_arguments(&self) -> Option<String> {
         let flags = [
             ("--abort", self.abort),
             ("--wait-for-quiet", self.wait_for_quiet),
@@ -140,9 +140,9 @@ impl PeerCommand for Switch {
             .get(&self.job)
             .filter(|record| is_about_running && Cutover::all(record).next().is_some())
             .cloned();
-        let record = known.map_or_else(|| living_job(peer, &self.job), Ok)?;
+        let record = known.map_or_else(|| live_job(peer, &self.job), Ok)?;
         let refuse = |found: &str, expected| {
-            CommandError::exists(obstacle(
+            CommandError::exists(switch_refused(
                 &self.job,
                 found,
                 expected,
@@ -155,14 +155,14 @@ impl PeerCommand for Switch {
             None => Cutover::current(&record),
         };
         match last {
-            Some(last) if self.show => Ok(SwitchView::of(&self.job, last)),
+            Some(last) if self.show => Ok(SwitchView::new(&self.job, last)),
             Some(last) if is_about_running && last.phase.is_running() && last.phase <= CutoverPhase::Holding => {
                 let write = match self.abort {
                     true => CutoverAbort(last.number).write(record.incarnation),
                     false => CutoverProceed(last.number).write(record.incarnation),
                 };
                 change_job(peer, &self.job, JobTableChange::Register(write), "switch", None).await?;
-                Ok(SwitchView::of(&self.job, last))
+                Ok(SwitchView::new(&self.job, last))
             }
             Some(_) if is_about_running => Err(refuse("the job's last switch is already committed or aborted", undecided)),
             None if self.id.is_some() => Err(refuse(
@@ -180,7 +180,7 @@ impl PeerCommand for Switch {
 impl Switch {
     /// Returns the command that polls the progress of the switch with this id.
     #[must_use]
-    pub fn shown(&self, id: &str) -> Self {
+    pub fn poll_command(&self, id: &str) -> Self {
         Self {
             job: self.job.clone(),
             show: true,
@@ -196,7 +196,7 @@ impl Switch {
             show: false,
             proceed: has_succeeded,
             abort: !has_succeeded,
-            ..self.shown(id)
+            ..self.poll_command(id)
         }
     }
 
@@ -211,7 +211,7 @@ impl Switch {
     }
 
     /// Returns whether the command line waits for the switch to end.
-    pub fn is_followed(&self) -> bool {
+    pub fn should_wait(&self) -> bool {
         !self.show && !self.check && !self.dry_run
     }
 
@@ -241,7 +241,7 @@ impl Switch {
         let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
         if faults.is_empty() {
             cutover.steps.push(format!("Checked: {} can be switched.", self.job));
-            if !self.is_followed() {
+            if !self.should_wait() {
                 cutover.steps.push(format!(
                     "Not compared: definitions and rows. The switch compares them first; run `peer verify {}` to compare them \
                      now.",
@@ -252,16 +252,16 @@ impl Switch {
                 .steps
                 .extend(self.dry_run.then(|| planned_steps(&cutover, &back)).into_iter().flatten());
         }
-        if !self.is_followed() {
+        if !self.should_wait() {
             return Ok(SwitchView {
                 phase: None,
                 faults: faults.0,
-                ..SwitchView::of(&self.job, cutover)
+                ..SwitchView::new(&self.job, cutover)
             });
         }
         faults.or(()).map_err(CommandError::exists)?;
         // Another command may have begun a switch during the check.
-        let record = living_job(peer, &self.job)?;
+        let record = live_job(peer, &self.job)?;
         refuse_during_switch(&record)?;
         refuse_after_switch(&record)?;
         cutover.number = Cutover::all(&record)
@@ -285,7 +285,7 @@ impl Switch {
             None,
         )
         .await?;
-        Ok(SwitchView::of(&self.job, cutover))
+        Ok(SwitchView::new(&self.job, cutover))
     }
 }
 
@@ -349,7 +349,7 @@ pub struct SwitchView {
 }
 
 impl SwitchView {
-    fn of(job: &JobName, cutover: Cutover) -> Self {
+    fn new(job: &JobName, cutover: Cutover) -> Self {
         let [source, target] = [&cutover.source, &cutover.target].map(|(host, port)| format!("{host}:{port}"));
         let primary = match cutover.phase {
             CutoverPhase::Opened | CutoverPhase::Done => Some(target.clone()),

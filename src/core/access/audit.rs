@@ -51,13 +51,13 @@ pub struct AuditEntry {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks with a reference")]
 
 impl AuditEntry {
-    pub fn of(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {
+    pub fn new(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {
         Self {
-            who: cut(caller.name()),
-            from: cut(caller.origin()),
+            who: truncate(caller.name()),
+            from: truncate(caller.origin()),
             command: command.to_owned(),
-            arguments: cut(arguments),
-            reason: cut(reason),
+            arguments: truncate(arguments),
+            reason: truncate(reason),
             ..Self::default()
         }
     }
@@ -70,7 +70,7 @@ impl AuditEntry {
     #[must_use]
     pub fn refused(self, why: &str) -> Self {
         Self {
-            refused: cut(why),
+            refused: truncate(why),
             ..self
         }
     }
@@ -81,7 +81,7 @@ impl AuditEntry {
     }
 
     /// Whether `caller` may read this entry. A caller who is restricted to some jobs sees only the entries for those jobs.
-    pub fn is_for(&self, caller: &Caller) -> bool {
+    pub fn is_visible_to(&self, caller: &Caller) -> bool {
         match &self.job {
             Some(job) => caller.covers(job),
             None => caller.jobs().is_everything(),
@@ -98,7 +98,7 @@ pub struct AuditRecord {
     pub entry: AuditEntry,
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let mut cut: String = one_line(text).chars().take(TEXT_CHARS_MAX).collect();
     if cut.len() < text.len() && cut.chars().count() == TEXT_CHARS_MAX {
         cut.push('…');
@@ -111,16 +111,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_has_a_bound_and_no_line_feed() {
+    fn entry_is_truncated_to_one_line() {
         let caller = Caller::user("anna", None, "the socket");
-        let entry = AuditEntry::of(&caller, "set", &"x".repeat(5000), "one\ntwo");
+        let entry = AuditEntry::new(&caller, "set", &"x".repeat(5000), "one\ntwo");
         assert_eq!(entry.arguments.chars().count(), TEXT_CHARS_MAX + 1);
         assert_eq!(entry.reason, "one\\ntwo");
     }
 
     #[test]
     fn refusals_and_peer_requests_are_not_user_changes() {
-        let mut entry = AuditEntry::of(&Caller::user("anna", None, "the socket"), "verify", "", "");
+        let mut entry = AuditEntry::new(&Caller::user("anna", None, "the socket"), "verify", "", "");
         assert!(entry.is_user_change());
         assert!(!entry.clone().refused("PEER2202").is_user_change());
         entry.is_of_peer = true;

@@ -60,7 +60,7 @@ impl Caller {
         self.role
     }
 
-    pub fn may(&self, role: Role) -> bool {
+    pub fn has_role(&self, role: Role) -> bool {
         self.role >= Some(role)
     }
 

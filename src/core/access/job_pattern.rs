@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_covers_the_jobs_that_it_names_and_no_other() {
+    fn pattern_covers_only_matching_jobs() {
         let pattern = JobPattern::parse("shop-*, billing").expect("a pattern");
         for (job, expected) in [("shop-eu", true), ("billing", true), ("billing-2", false), ("shop", false)] {
             assert_eq!(pattern.covers(&JobName(job.into())), expected, "{job}");

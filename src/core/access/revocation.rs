@@ -73,23 +73,23 @@ impl RevocationList {
 
     /// Whether the peer keys of this name are refused.
     pub fn has_name(&self, name: &str) -> bool {
-        self.in_force().any(|revocation| revocation.name == name)
+        self.active().any(|revocation| revocation.name == name)
     }
 
     /// Whether this node is refused, whatever key it has.
     pub fn has_node(&self, node: &NodeId) -> bool {
-        self.in_force().any(|revocation| revocation.nodes.contains(node))
+        self.active().any(|revocation| revocation.nodes.contains(node))
     }
 
     pub fn names(&self) -> BTreeSet<String> {
-        self.in_force().map(|revocation| revocation.name.clone()).collect()
+        self.active().map(|revocation| revocation.name.clone()).collect()
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn in_force(&self) -> impl Iterator<Item = &Revocation> {
+    fn active(&self) -> impl Iterator<Item = &Revocation> {
         self.0.values().filter(|revocation| !revocation.is_undone)
     }
 }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn an_undo_takes_back_the_revocations_that_it_has_seen_and_no_others() {
+    fn undo_lifts_only_known_revocations() {
         let mut undone = revoked("a");
         undone.undo("bj-1");
         assert!(merged(&undone, &revoked("a")).names().is_empty());

@@ -109,7 +109,7 @@ impl TokenTable {
     /// # Errors
     /// [`TokenError::Exists`] or [`TokenError::Full`].
     pub fn add(&mut self, name: &str, token: &str, new: NewToken, author: &str, at: &str) -> Result<(), TokenError> {
-        if self.living().any(|(known, _)| known == name) {
+        if self.active().any(|(known, _)| known == name) {
             return Err(TokenError::Exists);
         }
         if self.0.len() >= TOKENS_MAX {
@@ -142,7 +142,7 @@ impl TokenTable {
     }
 
     /// Drops the records of tokens that expired long before `now`, whether removed or not. Returns whether any were dropped.
-    pub fn forget_ended(&mut self, now: u64) -> bool {
+    pub fn prune_expired(&mut self, now: u64) -> bool {
         let before = self.0.len();
         let is_kept = |record: &TokenRecord| record.expires_at.is_none_or(|end| now < end.saturating_add(ENDED_KEPT_MAX));
         self.0.retain(|_, record| is_kept(record));
@@ -151,8 +151,8 @@ impl TokenTable {
 
     /// Merges another peer's table into this one, and returns whether anything changed. Merges are commutative and idempotent.
     pub fn merge(&mut self, mut theirs: Self, now: u64) -> bool {
-        let mut is_changed = self.forget_ended(now);
-        theirs.forget_ended(now);
+        let mut is_changed = self.prune_expired(now);
+        theirs.prune_expired(now);
         let mut room = TABLE_BYTES_MAX.saturating_sub(self.0.values().map(TokenRecord::bytes).sum());
         for (digest, mut record) in theirs.0 {
             let is_newer = match self.0.get(&digest) {
@@ -189,13 +189,13 @@ impl TokenTable {
         if self.0.len() + lost.0.len() > TOKENS_MAX {
             return Err(TokenError::Full);
         }
-        let names = lost.living().map(|(name, _)| name.to_owned()).collect();
+        let names = lost.active().map(|(name, _)| name.to_owned()).collect();
         self.0.extend(lost.0);
         Ok(names)
     }
 
     /// The tokens that were not removed, by name.
-    pub fn living(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
+    pub fn active(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
         let living = self.0.values().filter(|record| !record.is_removed);
         let mut living = Vec::from_iter(living.map(|record| (record.name.as_str(), record)));
         living.sort();
@@ -203,7 +203,7 @@ impl TokenTable {
     }
 
     /// Returns a digest of the table. Equal tables have equal digests.
-    pub fn root(&self) -> String {
+    pub fn root_hash(&self) -> String {
         hex256(&serde_json::to_vec(self).expect("a table with text keys serializes"))
     }
 }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_valid_until_it_expires_or_is_removed() {
+    fn token_is_valid_until_it_expires_or_is_removed() {
         let mut table = TokenTable::default();
         table.add("ci", "peer_1", new(Role::Operator), "anna", "t").expect("is new");
         let (name, record) = table.find("peer_1", 99).expect("is valid");
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn x2_no_record_of_another_peer_outranks_a_removal() {
+    fn removal_wins_every_merge() {
         let mut here = TokenTable::default();
         here.add("ci", "peer_1", new(Role::Admin), "anna", "t").expect("is new");
         let mut forged = here.clone();
@@ -254,28 +254,28 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_token_does_not_come_back_from_a_peer_that_was_away() {
+    fn stale_peer_cannot_resurrect_removed_token() {
         let mut here = TokenTable::default();
         here.add("ci", "peer_1", new(Role::Admin), "anna", "t").expect("is new");
         let away = here.clone();
         here.remove("ci", "anna", "t").expect("was there");
         assert!(!here.merge(away, 0));
-        assert_eq!(here.living().count(), 0);
+        assert_eq!(here.active().count(), 0);
         here.add("ci", "peer_2", new(Role::Admin), "anna", "t")
             .expect("the name is free");
         assert!(here.find("peer_2", 0).is_ok());
     }
 
     #[test]
-    fn a_name_is_free_a_day_after_its_token_ended() {
+    fn name_is_reusable_one_day_after_expiry() {
         let (mut here, mut away) = (TokenTable::default(), TokenTable::default());
         for (name, token) in [("deploy-1", "peer_1"), ("deploy-2", "peer_2")] {
             here.add(name, token, new(Role::Viewer), "anna", "t").expect("is new");
         }
         away.merge(here.clone(), 0);
         here.remove("deploy-2", "anna", "t").expect("was there");
-        assert!(!here.forget_ended(100 + ENDED_KEPT_MAX - 1));
-        assert!(here.forget_ended(100 + ENDED_KEPT_MAX));
+        assert!(!here.prune_expired(100 + ENDED_KEPT_MAX - 1));
+        assert!(here.prune_expired(100 + ENDED_KEPT_MAX));
         assert_eq!(here, TokenTable::default());
         assert!(
             !here.merge(away, 100 + ENDED_KEPT_MAX),
@@ -299,14 +299,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merging_is_the_same_in_any_order(steps in prop::collection::vec(prop::collection::vec((0..3_u8, any::<bool>()), 0..9), 3)) {
+        fn merge_is_order_independent(steps in prop::collection::vec(prop::collection::vec((0..3_u8, any::<bool>()), 0..9), 3)) {
             let tables: Vec<TokenTable> = steps.iter().map(|steps| table_of(steps)).collect();
             let joined = |order: [usize; 4]| {
                 let mut all = TokenTable::default();
                 for at in order {
                     all.merge(tables[at].clone(), 0);
                 }
-                all.root()
+                all.root_hash()
             };
             prop_assert_eq!(joined([0, 1, 2, 0]), joined([2, 0, 1, 1]));
         }

@@ -53,7 +53,7 @@ pub enum AlertEvent {
 impl AlertEvent {
     /// Returns the sort key for sending notifications: new incidents first, then resolutions, then reminders. Ties are broken by
     /// the rule's priority.
-    pub fn order(self, rule: AlertRule) -> impl Ord {
+    pub fn sort_key(self, rule: AlertRule) -> impl Ord {
         (self != Self::Firing, self == Self::Reminder, rule.priority())
     }
 }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_hears_of_the_beginning_is_reminded_and_hears_of_the_end() {
+    fn sends_firing_reminder_and_resolution() {
         let (open, over) = (lag(1), lag(1).resolved(5));
         assert_eq!(due(&open, None, 0, 1), Some(Firing));
         assert_eq!(due(&open, Some(&open), 0, 109), None);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mute_holds_back_all_but_an_end_that_is_awaited() {
+    fn muted_alert_still_sends_its_resolution() {
         let (open, over) = (lag(1), lag(1).resolved(5));
         assert_eq!([49, 50].map(|now_ms| due(&open, None, 50, now_ms)), [None, Some(Firing)]);
         assert_eq!(due(&over, None, 50, 60), None);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incident_that_a_receiver_missed_is_offered_for_a_day() {
+    fn missed_incident_is_retried_for_one_day() {
         assert_eq!(
             [86_400_004, 86_400_005].map(|now_ms| due(&lag(1).resolved(5), None, 0, now_ms)),
             [Some(Resolved), None]
@@ -173,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_does_not_send_a_test_from_before_its_start() {
+    fn test_alert_from_before_startup_is_not_sent() {
         let test = Incident::open(orders(), AlertRule::Test, String::new(), None, 10);
         let sent = |started_ms| AlertFilter::default().due(&test, None, &policy(&[]), started_ms, 20);
         assert_eq!([10, 11].map(sent), [Some(Firing), None]);
     }
 
     #[test]
-    fn a_receiver_gets_only_its_jobs_and_rules() {
+    fn receiver_gets_only_its_jobs_and_rules() {
         let matches = |(jobs, rule): (&str, &str)| {
             let (jobs, rules) = (JobPattern::parse(jobs).unwrap(), vec![rule.to_owned()]);
             AlertFilter {
@@ -197,18 +197,18 @@ mod tests {
     }
 
     #[test]
-    fn new_and_urgent_trouble_is_sent_first() {
+    fn new_and_urgent_incidents_are_sent_first() {
         let sent = [
             (Firing, AlertRule::Failed),
             (Firing, AlertRule::Lag),
             (Resolved, AlertRule::Failed),
             (Reminder, AlertRule::Binlog),
         ];
-        assert!(sent.map(|(event, rule)| event.order(rule)).is_sorted_by(|a, b| a < b));
+        assert!(sent.map(|(event, rule)| event.sort_key(rule)).is_sorted_by(|a, b| a < b));
     }
 
     #[test]
-    fn peers_share_a_receipt_only_if_their_filters_are_the_same() {
+    fn receipts_are_shared_only_for_equal_filters() {
         let key = |peer, jobs| {
             let jobs = JobPattern::parse(jobs).unwrap();
             AlertFilter {

@@ -32,7 +32,7 @@ pub(crate) enum AlertReading {
 impl AlertReading {
     /// Whether the reading violates the threshold. An open incident resolves only once the value clears the threshold by a
     /// margin, so that a value near the threshold does not cause flapping.
-    fn is_trouble(&self, threshold_ms: u64, is_open: bool) -> bool {
+    fn is_violation(&self, threshold_ms: u64, is_open: bool) -> bool {
         let margin_ms = if is_open { threshold_ms / 5 } else { 0 };
         match self {
             Self::Present(_) => true,
@@ -81,7 +81,7 @@ impl AlertEvaluator {
             let last = known.get(&key).copied();
             let open = last.filter(|last| last.is_open());
             let measured = readings.get(&key).zip(policy.threshold_ms(subject, *rule));
-            let trouble = measured.filter(|(reading, threshold_ms)| reading.is_trouble(*threshold_ms, open.is_some()));
+            let trouble = measured.filter(|(reading, threshold_ms)| reading.is_violation(*threshold_ms, open.is_some()));
             let begun = (trouble.is_some() || open.is_some()).then_some(Seen { first: now, last: now });
             let Some(mut seen) = before.remove(&key).or(begun) else {
                 continue;
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_must_last_and_a_short_break_does_not_end_it() {
+    fn opening_and_resolving_are_debounced() {
         let steps = [
             (0, ON),
             (5, None),
@@ -169,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn trouble_that_returns_right_after_its_end_must_last_again() {
+    fn reopening_is_debounced() {
         let steps = [(0, ON), (10, ON), (15, None), (16, ON), (25, ON)];
         assert_eq!(changes(Some(10_000), vec![], &steps), [10, 15, 25]);
     }
 
     #[test]
-    fn a_value_that_hovers_at_its_threshold_is_one_incident() {
+    fn flapping_value_is_one_incident() {
         let levels = [(0, 100), (10, 101), (20, 90), (30, 80), (40, 101)].map(|(at, ms)| (at, Some(Level(ms))));
         assert_eq!(changes(Some(100), vec![], &levels), [10, 30, 40]);
         let times = [(0, 101), (10, 100), (20, 110), (30, 121)].map(|(at, ms)| (at, Some(TimeLeft(ms))));
@@ -183,14 +183,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_changes_nothing() {
+    fn unknown_reading_changes_nothing() {
         for known in [vec![], open()] {
             assert!(changes(Some(0), known, &[(0, Some(Unknown)), (60, Some(Unknown))]).is_empty());
         }
     }
 
     #[test]
-    fn a_peer_that_takes_over_keeps_an_incident_open() {
+    fn incident_stays_open_across_takeover() {
         assert!(changes(Some(60_000), open(), &[(0, None), (1, ON), (30, ON), (90, ON)]).is_empty());
     }
 
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sawtooth_becomes_one_incident() {
+    fn sawtooth_becomes_one_incident() {
         let steps = (0..3_600).step_by(10).map(|at| (at, Some(Level(at % 200))));
         assert_eq!(changes(Some(100), vec![], &Vec::from_iter(steps)), [110, 200, 310, 450, 510]);
     }
 
     #[test]
-    fn a_job_that_runs_between_its_crashes_is_stalled() {
+    fn crash_looping_job_counts_as_stalled() {
         let (mut evaluator, policy) = (AlertEvaluator::default(), policy(&[]));
         let opened = (0..600).find(|second| {
             let stalled = (second % 30 < 10).then(|| ((orders(), AlertRule::Stalled), Present(None)));

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_odd_clock_is_blamed_even_if_it_is_the_one_that_asks() {
+    fn outlier_clock_is_blamed_even_if_local() {
         let cluster = cluster([150, 9_200, 9_200].map(|wall_ms| PeerHealth {
             wall_ms,
             ..PeerHealth::default()
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clocks_that_differ_both_are_blamed() {
+    fn two_skewed_clocks_are_both_blamed() {
         let mut cluster = ClusterHealth::default();
         for (peer, wall_ms) in [("a", 150), ("b", 9_200)] {
             let answer = PeerHealth {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_peer_that_reaches_a_receiver_sends() {
+    fn first_healthy_peer_sends_notifications() {
         let filter = AlertFilter::default();
         let senders = |failing: [bool; 3]| {
             let cluster = cluster(failing.map(|is_failing| {

@@ -79,7 +79,7 @@ mod tests {
     use crate::core::alert::settings::tests::orders;
 
     #[test]
-    fn a_value_can_neither_leave_its_string_nor_ask_for_the_secret() {
+    fn template_values_cannot_inject_or_leak_secret() {
         let incident = Incident::open(orders(), AlertRule::Lag, "\"{{secret}}\n".into(), None, 0);
         let notification = AlertNotification::new("prod", &incident, AlertEvent::Firing, "noon");
         assert_eq!(
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resolved_notification_has_no_advice() {
+    fn resolved_notification_has_no_advice() {
         let summary = AlertRule::Failed.describe(&orders(), 0, None);
         let open = Incident::open(orders(), AlertRule::Failed, summary, None, 0);
         assert_eq!(

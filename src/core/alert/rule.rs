@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::alert::subject::AlertSubject;
 use crate::core::error_code::ErrorCode;
-use crate::core::size::show_time;
+use crate::core::size::format_time;
 use crate::core::stream::retention;
 
 const MINUTE_MS: u64 = 60_000;
@@ -92,7 +92,7 @@ impl AlertRule {
 
     /// Returns the alert message, which says what is wrong and what to do. `code` is the code of the underlying error.
     pub fn describe(self, subject: &AlertSubject, threshold_ms: u64, code: Option<ErrorCode>) -> String {
-        let time = show_time(Duration::from_millis(threshold_ms));
+        let time = format_time(Duration::from_millis(threshold_ms));
         let trouble = match self {
             Self::Lag => format!("is more than {time} behind its source"),
             Self::Stalled => format!("has made no progress, or has kept failing, for more than {time}"),
@@ -141,7 +141,7 @@ mod tests {
     fn each_rule_has_one_name_and_its_default_is_documented() {
         for (rule, name, default_ms) in RULES {
             assert_eq!(serde_json::json!(rule), rule.as_str());
-            let row = format!("| `{name}` | {} |", show_time(Duration::from_millis(default_ms)));
+            let row = format!("| `{name}` | {} |", format_time(Duration::from_millis(default_ms)));
             assert!(include_str!("../../../docs/monitoring/alerts.md").contains(&row), "{row}");
         }
     }

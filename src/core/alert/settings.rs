@@ -13,7 +13,7 @@ use crate::core::alert::subject::AlertSubject;
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
-use crate::core::size::show_time;
+use crate::core::size::format_time;
 
 /// Prefix of the record name for subjects other than jobs.
 const RECORD_PREFIX: &str = "alerts:";
@@ -69,7 +69,7 @@ impl AlertSettings {
     /// Returns the profile and thresholds in the syntax of `peer alerts set`.
     pub fn assignments(&self) -> impl Iterator<Item = String> {
         let thresholds = self.thresholds_ms.iter().map(|(rule, ms)| match ms {
-            Some(ms) => format!("{rule}={}", show_time(Duration::from_millis(*ms)).replace(' ', "")),
+            Some(ms) => format!("{rule}={}", format_time(Duration::from_millis(*ms)).replace(' ', "")),
             None => format!("{rule}=off"),
         });
         self.profile.iter().map(|name| format!("profile={name}")).chain(thresholds)
@@ -94,7 +94,7 @@ impl Register for AlertSettings {
 pub struct AlertPolicy(BTreeMap<AlertSubject, AlertSettings>);
 
 impl AlertPolicy {
-    pub fn of<'a>(records: impl Iterator<Item = &'a JobRecord>) -> Self {
+    pub fn new<'a>(records: impl Iterator<Item = &'a JobRecord>) -> Self {
         let read = |record: &JobRecord| {
             let settings = AlertSettings::of(record)?;
             Some((
@@ -166,7 +166,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_nearest_threshold_holds() {
+    fn most_specific_threshold_wins() {
         let changes = [
             ("*", Threshold(Lag, Some(1))),
             ("profile:batch", Threshold(Lag, Some(2))),
@@ -179,7 +179,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_mute_covers_its_rule_until_it_ends() {
+    fn mute_applies_until_expiry() {
         let changes = [("*", Mute(Some(Lag), 10)), ("*", Mute(None, 0))];
         let is_muted = |made, rule, at_ms| policy(&changes[..made]).is_muted(&orders(), rule, at_ms);
         assert!(is_muted(1, Lag, 9));

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neither_a_sample_nor_an_interrupted_comparison_clears_a_difference() {
+    fn partial_verification_does_not_clear_difference() {
         let is_cleared = |(is_done, one_of)| {
             let mut report = VerifyReport {
                 is_done,

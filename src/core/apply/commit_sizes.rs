@@ -32,12 +32,12 @@ pub struct RecentCommits {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Counted {
+struct Tally {
     total: u64,
     largest: u64,
 }
 
-impl Counted {
+impl Tally {
     fn add(&mut self, total: u64, largest: u64) {
         self.total += total;
         self.largest = self.largest.max(largest);
@@ -53,25 +53,25 @@ impl Counted {
 
 /// What was committed in one second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Second {
+struct SecondBucket {
     number: u64,
     commits: u64,
-    transactions: Counted,
-    rows: Counted,
+    transactions: Tally,
+    rows: Tally,
 }
 
 /// Tracks the commits of one sink task, with one entry per second of the window.
 #[derive(Debug, Default)]
-pub(crate) struct CommitSizes(VecDeque<Second>);
+pub(crate) struct CommitSizes(VecDeque<SecondBucket>);
 
 impl CommitSizes {
-    pub(crate) fn note(&mut self, now: Duration, transactions: u64, rows: u64) {
-        self.forget(now);
+    pub(crate) fn record(&mut self, now: Duration, transactions: u64, rows: u64) {
+        self.prune(now);
         let number = now.as_secs();
         if self.0.back().is_none_or(|last| last.number != number) {
-            self.0.push_back(Second {
+            self.0.push_back(SecondBucket {
                 number,
-                ..Second::default()
+                ..SecondBucket::default()
             });
         }
         let last = self.0.back_mut().expect("it was just put there");
@@ -82,8 +82,8 @@ impl CommitSizes {
 
     /// Returns the commits in the window that ends now; `None` if there were none.
     pub(crate) fn recent(&mut self, now: Duration) -> Option<RecentCommits> {
-        self.forget(now);
-        let (mut commits, mut transactions, mut rows) = (0, Counted::default(), Counted::default());
+        self.prune(now);
+        let (mut commits, mut transactions, mut rows) = (0, Tally::default(), Tally::default());
         for second in &self.0 {
             commits += second.commits;
             transactions.add(second.transactions.total, second.transactions.largest);
@@ -97,7 +97,7 @@ impl CommitSizes {
         })
     }
 
-    fn forget(&mut self, now: Duration) {
+    fn prune(&mut self, now: Duration) {
         let oldest = (now.as_secs() + 1).saturating_sub(SPAN.as_secs());
         while self.0.front().is_some_and(|second| second.number < oldest) {
             self.0.pop_front();
@@ -114,20 +114,20 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_reported_before_the_first_commit_and_a_minute_after_the_last() {
+    fn empty_window_reports_nothing() {
         let mut sizes = CommitSizes::default();
         assert_eq!(sizes.recent(s(5)), None);
-        sizes.note(s(5), 10, 20);
+        sizes.record(s(5), 10, 20);
         assert!(sizes.recent(s(64)).is_some());
         assert_eq!(sizes.recent(s(65)), None);
     }
 
     #[test]
-    fn mean_and_largest_are_of_the_commits_of_the_last_minute() {
+    fn mean_and_max_cover_last_minute() {
         let mut sizes = CommitSizes::default();
-        sizes.note(s(1), 5_000, 50_000);
+        sizes.record(s(1), 5_000, 50_000);
         for (second, transactions) in [(30, 1), (30, 2), (70, 9)] {
-            sizes.note(s(second), transactions, transactions * 10);
+            sizes.record(s(second), transactions, transactions * 10);
         }
         let found = sizes.recent(s(80)).unwrap();
         assert_eq!((found.span_ms, found.commits), (60_000, 3));
@@ -136,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_does_not_grow_with_the_commits() {
+    fn memory_is_bounded() {
         let mut sizes = CommitSizes::default();
         for at in 0..100_000_u64 {
-            sizes.note(Duration::from_millis(at * 10), 1, 1);
+            sizes.record(Duration::from_millis(at * 10), 1, 1);
         }
         assert!(sizes.0.len() <= 60, "{}", sizes.0.len());
     }

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_follows_what_the_target_sustains_up_to_the_setting() {
+    fn limit_tracks_target_capacity_up_to_max() {
         assert_eq!(Model::new(64).run(2, QUICK, 3000), 2);
         assert!((12..=21).contains(&Model::new(64).run(12, QUICK, 3000)));
         assert_eq!(Model::new(16).run(32, QUICK, 3000), 16);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_target_gets_one_connection_until_it_has_recovered() {
+    fn busy_target_gets_one_connection_until_it_has_recovered() {
         let mut model = Model::new(16);
         model.run(32, QUICK, 1000);
         (0..4).for_each(|_| model.concurrency.set_busy(true));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_that_become_slow_reduce_the_limit_and_those_that_always_were_do_not() {
+    fn only_commit_slowdown_reduces_limit() {
         let (mut model, slow) = (Model::new(16), Duration::from_millis(400));
         model.run(32, QUICK, 1000);
         model.run(32, slow, 400);

@@ -9,9 +9,9 @@ use std::cmp::Ordering;
 use crate::core::apply::conflict::OnConflict;
 use crate::core::apply::group::GroupTable;
 use crate::core::row::change::{Change, Key, Row};
-use crate::core::row::key::{compare_values, is_ordered_here, key_of};
+use crate::core::row::key::{compare_values, is_locally_ordered, key_of};
 use crate::core::row::layout::RowError;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::table::schema::{Column, SchemaId};
 
 /// The effect of a change on one key.
@@ -84,7 +84,7 @@ impl KeyChange {
 /// A row as one transaction left it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RowVersion {
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// The commit time on the server that made the change, in microseconds since 1970.
     pub commit_us: u64,
     /// The row; `None` if the transaction deleted it.
@@ -147,7 +147,7 @@ pub(crate) fn resolve(
 /// Whether `column` is the column named by the `newest_column` setting and has a type that can be ordered without a
 /// collation.
 pub(crate) fn is_newest_column(column: &Column, name: &str) -> bool {
-    column.name.eq_ignore_ascii_case(name) && is_ordered_here(&column.kind)
+    column.name.eq_ignore_ascii_case(name) && is_locally_ordered(&column.kind)
 }
 
 /// Compares the two rows by the named column. Returns `None` if the table has no such column or either value is NULL.
@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn version(site: u8, commit_us: u64, stamp: Option<u8>) -> RowVersion {
-        let gtid = Gtid::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa942956{site}:1")).expect("a GTID");
+        let gtid = TransactionId::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa942956{site}:1")).expect("a GTID");
         RowVersion {
             gtid,
             commit_us,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_column_decides_before_the_time_unless_a_row_was_deleted() {
+    fn newest_column_beats_commit_time_except_for_deletes() {
         assert_eq!(
             winner(&version(1, 5, Some(9)), &version(2, 6, Some(8))),
             OnConflict::SourceWins

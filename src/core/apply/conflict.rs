@@ -10,7 +10,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// The number of conflict records kept per job; older conflicts are only counted. The value is a guess: enough to show a
 /// pattern, while limiting storage for a job that resolves thousands of conflicts automatically.
@@ -193,7 +193,7 @@ pub struct ConflictList {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TargetInspection {
     /// All GTIDs that are applied or skipped.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
     /// The job's conflicts.
     pub list: ConflictList,
 }
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_keeps_the_order_of_its_columns_through_json() {
+    fn json_preserves_column_order() {
         let image = RowDisplay(vec![
             ("z".into(), Value::Null),
             ("a".into(), 1.into()),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_change_lies_flat_in_the_record() {
+    fn change_is_flattened_in_json() {
         let conflict = Conflict {
             number: 3,
             incoming: SourceChange {

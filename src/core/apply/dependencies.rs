@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rows_that_an_earlier_group_writes_must_wait() {
+    fn only_overlapping_rows_wait() {
         let found = after(
             &table_with_key(),
             effect(&[1], &[2], &[3]),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_insert_waits_for_a_change_that_may_free_its_unique_value() {
+    fn insert_waits_for_possible_unique_conflict() {
         let table = TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cascade_orders_all_tables() {
+    fn cascade_is_barrier_for_all_tables() {
         let (table, cascade) = (table_with_key(), in_order(Change::Cascade(Box::new(delete(1)))));
         let other = TableEffect {
             table: SchemaId(1),

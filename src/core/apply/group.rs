@@ -10,9 +10,9 @@ use std::sync::Arc;
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::row::row_counter::counted_column;
+use crate::core::row::row_counter::counter_column;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
@@ -46,7 +46,7 @@ impl GroupTable {
     pub fn new(schema: TableSchema) -> Self {
         Self {
             layout: RowLayout::new(&schema),
-            counted: counted_column(&schema),
+            counted: counter_column(&schema),
             unique: unique_columns(&schema),
             schema,
         }
@@ -152,7 +152,7 @@ impl GroupTables {
 
     /// Returns the change as a change of the representative table, so that changes to the same key from merged tables are folded
     /// together.
-    pub(crate) fn as_one(&self, mut change: Change) -> Change {
+    pub(crate) fn canonicalize(&self, mut change: Change) -> Change {
         match &mut change {
             Change::Insert { table, .. }
             | Change::Delete { table, .. }
@@ -192,7 +192,7 @@ pub struct Group {
     /// The pushed parts in source order, for replaying the transactions one by one after a conflict. The rows are shared.
     pub parts: Vec<TxnPart>,
     /// The GTIDs that this group commits. Empty for any part of a large transaction except the last.
-    pub added: GtidSet,
+    pub added: TransactionSet,
     /// A fingerprint of the last transactions in `added`.
     pub fingerprint: Fingerprint,
     /// The binlog position on the source at which the group's last transaction ends.
@@ -202,7 +202,7 @@ pub struct Group {
     /// The origin of the group's transactions. All transactions in a group have the same origin.
     pub origin: Origin,
     /// The `TxnPart::acknowledged` value of the group's last transaction.
-    pub acknowledged: Option<Arc<GtidSet>>,
+    pub acknowledged: Option<Arc<TransactionSet>>,
     /// The number of source transactions that end in this group.
     pub transactions: u64,
     /// Row changes before folding.
@@ -233,8 +233,8 @@ impl Group {
 
     /// Returns the GTIDs of the group's transactions that had nothing to write. They advance the job's progress but have no
     /// entry in `parts`.
-    pub fn empty_transactions(&self) -> GtidSet {
-        let mut own = GtidSet::default();
+    pub fn empty_transactions(&self) -> TransactionSet {
+        let mut own = TransactionSet::default();
         for part in &self.parts {
             own.add(&part.gtid);
             if let Some(prepared) = &part.prepared {
@@ -329,7 +329,7 @@ impl Grouper {
     fn fold(&mut self, part: &TxnPart) -> Result<(), FoldError> {
         part.changes
             .iter()
-            .try_for_each(|change| self.effect.push(&self.tables, self.tables.as_one(change.clone())))
+            .try_for_each(|change| self.effect.push(&self.tables, self.tables.canonicalize(change.clone())))
     }
 
     /// Finishes the current net effect just before `part` and starts a new net effect with `part`. The current net effect is
@@ -355,7 +355,7 @@ impl Grouper {
 
     /// Whether the transaction that starts with this part may join the group. The target records one origin per commit, so all
     /// rows in a group must have the same origin. A transaction without rows may join any group.
-    pub fn takes(&self, first: &TxnPart) -> bool {
+    pub fn accepts(&self, first: &TxnPart) -> bool {
         let has_no_rows = first.is_last && first.changes.is_empty();
         has_no_rows || self.group.changes == 0 || self.group.origin == first.origin
     }
@@ -378,15 +378,6 @@ impl Grouper {
     /// memory at a time.
     pub fn is_part_full(&self) -> bool {
         self.group.bytes >= self.limits.bytes / 2 || self.group.changes >= PART_CHANGES_MAX
-    }
-
-    pub fn changes(&self) -> u64 {
-        self.group.changes
-    }
-
-    /// Bytes of row images collected.
-    pub fn bytes(&self) -> u64 {
-        self.group.bytes
     }
 
     /// Discards everything collected, including an incomplete transaction.
@@ -415,10 +406,10 @@ fn change_bytes(change: &Change) -> u64 {
 mod tests {
     use super::*;
     use crate::core::apply::net_effect::tests::{insert, table_with_key};
-    use crate::core::stream::gtid_set::Gtid;
+    use crate::core::stream::gtid_set::TransactionId;
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {
-        let gtid = Gtid::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap();
+        let gtid = TransactionId::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap();
         let changes = ids.iter().map(|id| insert(*id, 1)).collect();
         TxnPart {
             is_first,
@@ -438,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_full_at_its_limit_and_empty_after_it_was_taken() {
+    fn group_fills_to_limit_and_resets_on_take() {
         let mut grouper = grouper();
         grouper.push(part(1, true, true, &[1])).unwrap();
         assert!(!grouper.is_full());
@@ -451,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_loop_guard_a_key_may_be_inserted_twice() {
+    fn loop_guard_allows_duplicate_insert() {
         let (mut grouper, origin) = (grouper(), Origin::default().through("a-server"));
         for (number, ids) in [(1, &[1][..]), (2, &[2, 1]), (3, &[3]), (4, &[1])] {
             grouper
@@ -468,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_part_brings_its_gtid() {
+    fn only_last_part_adds_gtid() {
         let mut grouper = grouper();
         grouper.push(part(1, true, false, &[1])).unwrap();
         assert!(grouper.is_inside_transaction());
@@ -479,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_a_prepared_transaction_brings_both_gtids_with_its_last_part() {
+    fn xa_commit_adds_both_gtids() {
         let mut grouper = grouper();
         let prepared = part(3, true, true, &[]).gtid;
         let of = |is_first, is_last, id| TxnPart {
@@ -493,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_passed_before_a_group_is_told_apart_from_both_gtids_of_its_transactions() {
+    fn empty_transactions_exclude_xa_gtids() {
         let mut grouper = grouper();
         grouper
             .push(TxnPart {
@@ -510,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_rows_of_one_origin_and_any_transactions_without_rows() {
+    fn group_rows_share_one_origin() {
         let relayed = |number, ids: &[i32]| TxnPart {
             origin: Origin::default().through("11111111-1111-1111-1111-111111111111"),
             ..part(number, true, true, ids)
@@ -522,23 +513,23 @@ mod tests {
             part(3, true, true, &[]),
             relayed(4, &[2]),
         ] {
-            assert!(grouper.takes(&first), "{first:?}");
+            assert!(grouper.accepts(&first), "{first:?}");
             grouper.push(first).unwrap();
         }
         assert!(
-            !grouper.takes(&part(5, true, true, &[3])),
+            !grouper.accepts(&part(5, true, true, &[3])),
             "local rows begin a group of their own"
         );
         let begins = TxnPart {
             is_last: false,
             ..part(5, true, true, &[])
         };
-        assert!(!grouper.takes(&begins), "its rows may still come");
+        assert!(!grouper.accepts(&begins), "its rows may still come");
         assert_eq!(grouper.take().origin, relayed(4, &[]).origin);
     }
 
     #[test]
-    fn a_transaction_without_changes_is_progress_only() {
+    fn transaction_without_changes_is_progress_only() {
         let mut grouper = grouper();
         grouper.push(part(1, true, true, &[])).unwrap();
         assert!(!grouper.is_empty());

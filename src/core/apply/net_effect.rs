@@ -21,7 +21,7 @@ use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::key::{KeyOrder, compare, key_of};
 use crate::core::row::layout::RowError;
-use crate::core::row::row_counter::number_of;
+use crate::core::row::row_counter::counter_value;
 use crate::core::table::schema::{SchemaId, TableName};
 
 /// The changes cannot be folded. The stream cannot be trusted, and no part of the group may be applied.
@@ -94,7 +94,7 @@ impl TableEffect {
 
 /// The state of a row at one point in time: all of its columns, or only those of a partial image.
 #[derive(Debug)]
-enum Known {
+enum RowState {
     Whole(Row),
     Some(PartialRow),
 }
@@ -103,8 +103,8 @@ enum Known {
 #[derive(Debug)]
 struct KeyChange {
     key: Key,
-    before: Option<Known>,
-    after: Option<Known>,
+    before: Option<RowState>,
+    after: Option<RowState>,
 }
 
 #[derive(Debug)]
@@ -193,7 +193,7 @@ impl TableFold {
                 Ok(())
             }
             Change::Insert { after, .. } => self.insert(self.key(&after)?, after),
-            Change::Delete { before, .. } => self.delete(self.key(&before)?, Known::Whole(before)),
+            Change::Delete { before, .. } => self.delete(self.key(&before)?, RowState::Whole(before)),
             Change::Update { before, after, .. } => {
                 let (old, new) = (self.key(&before)?, self.key(&after)?);
                 let is_inserted = self.change_of.get(&old).is_some_and(|at| self.changes[*at].before.is_none());
@@ -203,9 +203,9 @@ impl TableFold {
                     self.in_order.push(Change::Update { table, before, after });
                     Ok(())
                 } else if old == new {
-                    self.update(old, Known::Whole(before), Known::Whole(after))
+                    self.update(old, RowState::Whole(before), RowState::Whole(after))
                 } else {
-                    self.delete(old, Known::Whole(before))?;
+                    self.delete(old, RowState::Whole(before))?;
                     self.insert(new, after)
                 }
             }
@@ -218,11 +218,11 @@ impl TableFold {
                 }
                 let key = self.key(&before.row)?;
                 match after {
-                    None => self.delete(key, Known::Some(before.clone())),
+                    None => self.delete(key, RowState::Some(before.clone())),
                     Some(after) => {
                         let layout = &self.table.layout;
                         self.is_uncountable |= (0..layout.columns()).any(|at| after.has(at) && layout.is_json(at));
-                        self.update(key, Known::Some(before.clone()), Known::Some(after.clone()))
+                        self.update(key, RowState::Some(before.clone()), RowState::Some(after.clone()))
                     }
                 }
             }
@@ -242,48 +242,48 @@ impl TableFold {
         let Some(after) = after else { return Ok(true) };
         let layout = &self.table.layout;
         let has_changes = after.has_json_changes(layout).map_err(|reason| self.bad_row(reason))?;
-        Ok(!has_changes && !after.has_more(layout))
+        Ok(!has_changes && !after.has_extra_columns(layout))
     }
 
     fn insert(&mut self, key: Key, row: Row) -> Result<(), FoldError> {
         match self.change_of.get(&key) {
-            None => self.begin(key, None, Some(Known::Whole(row))),
-            Some(at) if self.changes[*at].after.is_none() => self.changes[*at].after = Some(Known::Whole(row)),
+            None => self.begin(key, None, Some(RowState::Whole(row))),
+            Some(at) if self.changes[*at].after.is_none() => self.changes[*at].after = Some(RowState::Whole(row)),
             Some(_) => return Err(self.out_of_order("an update or delete", "a second insert")),
         }
         Ok(())
     }
 
-    fn update(&mut self, key: Key, before: Known, after: Known) -> Result<(), FoldError> {
+    fn update(&mut self, key: Key, before: RowState, after: RowState) -> Result<(), FoldError> {
         let Some(at) = self.change_of.get(&key).copied() else {
             self.begin(key, Some(before), Some(after));
             return Ok(());
         };
-        self.is_uncountable |= matches!(&self.changes[at].after, Some(Known::Some(_)));
+        self.is_uncountable |= matches!(&self.changes[at].after, Some(RowState::Some(_)));
         let Some(last) = self.changes[at].after.take() else {
             return Err(self.out_of_order("an insert", "an update after the delete"));
         };
-        self.changes[at].after = Some(self.over(after, last)?);
+        self.changes[at].after = Some(self.overlay(after, last)?);
         Ok(())
     }
 
     /// Returns the newer state of a row, with missing columns filled in from the older state.
-    fn over(&self, upper: Known, below: Known) -> Result<Known, FoldError> {
+    fn overlay(&self, upper: RowState, below: RowState) -> Result<RowState, FoldError> {
         let layout = &self.table.layout;
         let laid = match (upper, below) {
-            (Known::Whole(row), _) => Ok(Known::Whole(row)),
-            (Known::Some(image), Known::Whole(row)) => image.over(&row, layout).map(Known::Whole),
-            (Known::Some(image), Known::Some(below)) => image.joined(&below, layout).map(Known::Some),
+            (RowState::Whole(row), _) => Ok(RowState::Whole(row)),
+            (RowState::Some(image), RowState::Whole(row)) => image.overlay(&row, layout).map(RowState::Whole),
+            (RowState::Some(image), RowState::Some(below)) => image.combine(&below, layout).map(RowState::Some),
         };
         laid.map_err(|reason| self.bad_row(reason))
     }
 
-    fn delete(&mut self, key: Key, before: Known) -> Result<(), FoldError> {
+    fn delete(&mut self, key: Key, before: RowState) -> Result<(), FoldError> {
         match self.change_of.get(&key) {
             None => self.begin(key, Some(before), None),
             Some(at) => match self.changes[*at].after.take() {
-                Some(Known::Whole(row)) => self.note_passing(key, row)?,
-                Some(Known::Some(_)) => {}
+                Some(RowState::Whole(row)) => self.record_transient(key, row)?,
+                Some(RowState::Some(_)) => {}
                 None => return Err(self.out_of_order("an insert", "a second delete")),
             },
         }
@@ -292,8 +292,8 @@ impl TableFold {
 
     /// Records that a row written earlier in this group was deleted again, and remembers the row if it has the highest
     /// `AUTO_INCREMENT` value so far. The source has used up that value, so the target must not reuse it.
-    fn note_passing(&mut self, key: Key, row: Row) -> Result<(), FoldError> {
-        let number = self.number(&row)?;
+    fn record_transient(&mut self, key: Key, row: Row) -> Result<(), FoldError> {
+        let number = self.auto_increment(&row)?;
         let highest = self.passing.as_ref().map_or(0, |(highest, ..)| *highest);
         if number > highest {
             self.passing = Some((number, key, row));
@@ -302,30 +302,30 @@ impl TableFold {
     }
 
     /// Returns the row's AUTO_INCREMENT value; 0 if the table has no such column.
-    fn number(&self, row: &Row) -> Result<u64, FoldError> {
+    fn auto_increment(&self, row: &Row) -> Result<u64, FoldError> {
         let Some(column) = self.table.counted else { return Ok(0) };
-        let number = number_of(row, column, &self.table.schema, &self.table.layout);
+        let number = counter_value(row, column, &self.table.schema, &self.table.layout);
         number.map_err(|reason| self.bad_row(reason))
     }
 
     /// Returns the row that the target must also insert and delete to advance its `AUTO_INCREMENT` counter. Returns `None` if the
     /// row's key is in use again at the end of the group. Also returns `None` if another row of the group has a value at least as
     /// high on the target, which advances the counter anyway.
-    fn passing(&mut self) -> Option<Row> {
+    fn transient_row(&mut self) -> Option<Row> {
         let (highest, key, row) = self.passing.take()?;
-        let is_used = |known: &Option<Known>| match known {
-            Some(Known::Whole(row)) => self.number(row).is_ok_and(|number| number >= highest),
-            Some(Known::Some(_)) | None => false,
+        let is_used = |known: &Option<RowState>| match known {
+            Some(RowState::Whole(row)) => self.auto_increment(row).is_ok_and(|number| number >= highest),
+            Some(RowState::Some(_)) | None => false,
         };
-        let is_there = self
+        let exists = self
             .changes
             .iter()
             .any(|change| is_used(&change.before) || is_used(&change.after));
         let is_taken = self.change_of.get(&key).is_some_and(|at| self.changes[*at].after.is_some());
-        (!is_there && !is_taken).then_some(row)
+        (!exists && !is_taken).then_some(row)
     }
 
-    fn begin(&mut self, key: Key, before: Option<Known>, after: Option<Known>) {
+    fn begin(&mut self, key: Key, before: Option<RowState>, after: Option<RowState>) {
         self.change_of.insert(key.clone(), self.changes.len());
         self.changes.push(KeyChange { key, before, after });
     }
@@ -353,7 +353,7 @@ impl TableFold {
 
     fn finish(mut self) -> TableEffect {
         let mut effect = TableEffect::new(self.id);
-        effect.passing = self.passing();
+        effect.passing = self.transient_row();
         let schema = &self.table.schema;
         if KeyOrder::of(schema) == KeyOrder::Rust {
             self.changes.sort_by(|a, b| compare(schema, &a.key, &b.key));
@@ -362,8 +362,8 @@ impl TableFold {
         effect.is_uncountable = self.is_uncountable;
         let columns = self.table.layout.columns();
         let image = |known| match known {
-            Known::Some(image) => image,
-            Known::Whole(row) => PartialRow {
+            RowState::Some(image) => image,
+            RowState::Whole(row) => PartialRow {
                 row,
                 present: bitmap(columns, |_| true),
             },
@@ -371,16 +371,16 @@ impl TableFold {
         for change in self.changes {
             match (change.before, change.after) {
                 (None, None) => {}
-                (Some(Known::Whole(before)), None) => effect.deletes.push(before),
+                (Some(RowState::Whole(before)), None) => effect.deletes.push(before),
                 (Some(before), None) => effect.partials.push((image(before), None)),
-                (None, Some(Known::Whole(after))) => effect.inserts.push(after),
-                (Some(Known::Whole(before)), Some(Known::Whole(after))) if before == after => {}
-                (Some(Known::Whole(before)), Some(Known::Whole(after))) => effect.updates.push((before, after)),
+                (None, Some(RowState::Whole(after))) => effect.inserts.push(after),
+                (Some(RowState::Whole(before)), Some(RowState::Whole(after))) if before == after => {}
+                (Some(RowState::Whole(before)), Some(RowState::Whole(after))) => effect.updates.push((before, after)),
                 (Some(before), Some(after)) => {
-                    effect.is_uncountable |= matches!(after, Known::Whole(_));
+                    effect.is_uncountable |= matches!(after, RowState::Whole(_));
                     effect.partials.push((image(before), Some(image(after))));
                 }
-                (None, Some(Known::Some(_))) => unreachable!("what is laid over an insert is whole"),
+                (None, Some(RowState::Some(_))) => unreachable!("what is laid over an insert is whole"),
             }
         }
         effect
@@ -454,12 +454,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_insert_and_its_delete_are_nothing() {
+    fn insert_then_delete_cancels_out() {
         assert!(fold(&[insert(1, 1), update((1, 1), (1, 2)), delete(1, 2)]).is_empty());
     }
 
     #[test]
-    fn of_rows_that_came_and_went_the_one_with_the_highest_number_passes_unless_a_higher_one_is_there() {
+    fn transient_row_still_advances_auto_increment() {
         let passing = |changes: &[Change]| {
             let table = TableSchema {
                 create_sql: "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB".into(),
@@ -483,17 +483,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_delete_and_an_insert_of_one_key_are_an_update() {
+    fn delete_then_insert_becomes_update() {
         assert_eq!(fold(&[delete(1, 1), insert(1, 2)]).updates, [(row(1, 1), row(1, 2))]);
     }
 
     #[test]
-    fn an_update_that_ends_where_it_began_is_nothing() {
+    fn reverted_update_cancels_out() {
         assert!(fold(&[update((1, 1), (1, 2)), update((1, 2), (1, 1))]).is_empty());
     }
 
     #[test]
-    fn a_changed_key_stays_an_update_unless_the_row_is_new() {
+    fn changed_key_stays_an_update_unless_the_row_is_new() {
         let changes = [update((1, 1), (2, 1)), insert(1, 5)];
         assert_eq!(fold(&changes).in_order, changes);
         assert_eq!(fold(&[insert(1, 1), update((1, 1), (2, 1))]).inserts, [row(2, 1)]);
@@ -511,7 +511,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_table_without_key_keeps_the_order_of_the_source() {
+    fn keyless_table_keeps_source_order() {
         let tables = tables_of(TableSchema {
             key: None,
             ..table_with_key()
@@ -521,7 +521,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_change_that_cascades_stands_between_what_was_before_it_and_what_comes_after() {
+    fn cascading_change_is_folding_barrier() {
         let mut tables = tables_of(table_with_key());
         let child = TableName::new("s", "child");
         let of_child = TableSchema {
@@ -556,7 +556,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn from_the_first_image_that_lacks_columns_on_the_order_of_the_source_is_kept() {
+    fn partial_image_stops_folding() {
         let partial = partial(None);
         let effect = fold(&[insert(1, 1), update((1, 1), (1, 2)), partial.clone(), insert(1, 3)]);
         assert_eq!(effect.inserts, [row(1, 2)]);
@@ -586,7 +586,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn images_that_lack_columns_are_laid_over_each_other_and_over_whole_rows() {
+    fn partial_images_are_overlaid() {
         let folded = |changes: &[Change]| fold_images(table_with_key(), changes);
         assert_eq!(folded(&[insert(1, 1), partial(Some(2))]).inserts, [row(1, 2)]);
         assert!(folded(&[insert(1, 1), partial(Some(2)), partial(None)]).is_empty());
@@ -594,12 +594,12 @@ pub(crate) mod tests {
         let twice = folded(&[partial(Some(1)), partial(Some(2))]);
         assert_eq!(twice.partials, [(image(None), Some(image(Some(2))))]);
         assert!(twice.is_uncountable && !folded(&[partial(Some(1))]).is_uncountable);
-        let anew = folded(&[partial(None), insert(1, 3)]);
+        let restarted = folded(&[partial(None), insert(1, 3)]);
         let whole = PartialRow {
             row: row(1, 3),
             present: vec![0b11].into(),
         };
-        assert_eq!(anew.partials, [(image(None), Some(whole))]);
+        assert_eq!(restarted.partials, [(image(None), Some(whole))]);
         assert_eq!(
             folded(&[update((1, 1), (1, 2)), partial(Some(3))]).updates,
             [(row(1, 1), row(1, 3))]
@@ -607,7 +607,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn with_unique_values_beside_the_key_such_images_keep_the_order_of_the_source() {
+    fn partial_images_with_unique_key_keep_source_order() {
         let table = TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
@@ -618,7 +618,7 @@ pub(crate) mod tests {
     type Model = BTreeMap<i32, i32>;
 
     /// Turns arbitrary requested operations into changes that are valid for the model, and applies them to the model.
-    fn carry_out(model: &mut Model, wishes: &[(u8, i32, i32)]) -> Vec<Change> {
+    fn execute(model: &mut Model, wishes: &[(u8, i32, i32)]) -> Vec<Change> {
         let mut changes = Vec::new();
         for &(wish, id, value) in wishes {
             match (wish % 4, model.get(&id).copied()) {
@@ -671,12 +671,12 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn the_net_effect_is_the_effect_of_all_changes_one_by_one(
+        fn net_effect_equals_serial_application(
             start in proptest::collection::btree_map(0..8, 0..4, 0..8),
             wishes in proptest::collection::vec((any::<u8>(), 0..8, 0..4), 0..60),
         ) {
             let mut expected = start.clone();
-            let changes = carry_out(&mut expected, &wishes);
+            let changes = execute(&mut expected, &wishes);
             let mut found = start;
             apply(&mut found, &fold(&changes));
             prop_assert_eq!(found, expected);

@@ -73,7 +73,7 @@ pub(crate) struct RowByRowLog(BTreeMap<(TableName, Reason), Seen>);
 
 impl RowByRowLog {
     /// Records an applied group, or a part of a large transaction. `tables` are the tables that its changes refer to.
-    pub(crate) fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
+    pub(crate) fn record(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
         for effect in group.tables.iter().filter(|effect| !effect.in_order.is_empty()) {
             let Some(table) = tables.get(effect.table) else { continue };
             let mut rows_of: BTreeMap<Reason, u64> = BTreeMap::new();
@@ -125,7 +125,7 @@ mod tests {
     use crate::core::apply::group::{GroupLimits, Grouper};
     use crate::core::apply::net_effect::tests::{row, table_with_key};
     use crate::core::row::image::PartialRow;
-    use crate::core::stream::gtid_set::Gtid;
+    use crate::core::stream::gtid_set::TransactionId;
     use crate::core::stream::item::TxnPart;
     use crate::core::table::schema::{SchemaId, TableSchema};
 
@@ -154,29 +154,29 @@ mod tests {
 
     fn reported(changes: Vec<Change>) -> Vec<(String, Reason, u64)> {
         let mut grouper = grouper();
-        let gtid = Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap();
+        let gtid = TransactionId::parse("00000000-0000-0000-0000-000000000001:1").unwrap();
         grouper.push(TxnPart::whole(gtid, changes)).unwrap();
         let group = grouper.take();
         let mut log = RowByRowLog::default();
-        log.note(&group, grouper.tables(), Duration::from_secs(1));
+        log.record(&group, grouper.tables(), Duration::from_secs(1));
         let report = log.report(Duration::from_secs(4));
         assert!(report.iter().all(|line| line.last_ago_ms == 3000), "{report:?}");
         report.into_iter().map(|line| (line.table, line.reason, line.rows)).collect()
     }
 
     #[test]
-    fn a_table_with_a_key_and_whole_images_is_not_reported() {
+    fn folded_table_is_not_reported() {
         assert_eq!(reported(vec![insert(0, 1), insert(0, 2)]), []);
     }
 
     #[test]
-    fn a_table_without_a_key_is_reported_with_its_rows() {
+    fn keyless_table_is_reported_with_row_count() {
         let found = reported(vec![insert(1, 1), insert(0, 1), insert(1, 1)]);
         assert_eq!(found, [("log".into(), Reason::NoKey, 2)]);
     }
 
     #[test]
-    fn images_that_lack_columns_and_cascades_are_told_apart_and_the_most_rows_come_first() {
+    fn reasons_are_separate_and_sorted_by_rows() {
         let partial = Change::Partial {
             table: SchemaId(0),
             before: PartialRow {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_a_newer_version_can_be_read() {
+    fn unknown_reason_deserializes() {
         let found: Reason = serde_json::from_str("\"differs\"").unwrap();
         assert_eq!(found, Reason::Unknown);
         assert_eq!(serde_json::to_string(&Reason::NoKey).unwrap(), "\"no_key\"");

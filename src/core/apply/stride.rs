@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 #[derive(Debug)]
-pub(crate) struct Stride {
+pub(crate) struct Bisector {
     left: Range<usize>,
     size: usize,
     /// The end index of the last batch that failed. The batch size does not grow until this index is reached, because a
@@ -14,7 +14,7 @@ pub(crate) struct Stride {
     suspect_end: usize,
 }
 
-impl Stride {
+impl Bisector {
     pub(crate) fn over(changes: Range<usize>) -> Self {
         Self {
             size: changes.len(),
@@ -53,7 +53,7 @@ mod tests {
 
     /// Returns the number of attempts, and asserts that each change is done once and in order.
     fn attempts(changes: usize, is_conflict: impl Fn(usize) -> bool) -> usize {
-        let (mut stride, mut done, mut attempts) = (Stride::over(0..changes), Vec::new(), 0);
+        let (mut stride, mut done, mut attempts) = (Bisector::over(0..changes), Vec::new(), 0);
         while let Some(batch) = stride.batch() {
             attempts += 1;
             let is_clean = !batch.clone().any(&is_conflict);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn one_conflict_costs_few_attempts_and_many_cost_one_each() {
+    fn attempts_scale_with_conflict_count() {
         assert_eq!(attempts(0, |_| false), 0);
         assert_eq!(attempts(10_000, |_| false), 1);
         for conflict in [0, 1, 4_999, 7_777, 9_999] {

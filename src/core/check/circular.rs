@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::overlap::{OverlappingTable, Own};
+use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::merge::{Effective, effective};
+use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
-use crate::core::scope::merge::{Answer, Rows};
+use crate::core::scope::merge::{Overlap, RowSubset};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 
@@ -66,7 +66,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    fn words(&self, job: &str) -> String {
+    fn describe(&self, job: &str) -> String {
         let Self { table, jobs, .. } = self;
         let others = jobs.join(", then job ");
         let when = if self.is_closed { "" } else { " when it runs again" };
@@ -83,26 +83,26 @@ impl Ring {
 
 impl OtherJob {
     /// Returns the job that a record describes; `None` if it is purged, or this version cannot read its spec.
-    pub(crate) fn of(record: &JobRecord) -> Option<Self> {
+    pub(crate) fn new(record: &JobRecord) -> Option<Self> {
         let (_, entry) = record.newest_spec().filter(|_| record.is_alive())?;
         let spec = JobSpec::deserialize(&entry.spec).ok();
         Some(Self {
             // Ignore a job whose patterns are too large to compile, because no peer can run it.
             spec: spec.filter(|spec| spec.selection.compile().is_ok())?,
-            is_wanted: matches!(effective(record), Effective::Run(_)),
+            is_wanted: matches!(effective(record), EffectiveState::Run(_)),
         })
     }
 }
 
 /// Returns the rings that a job would form with other jobs in the job table, at most one for each table in `own`. Compiles the
 /// other jobs' patterns, which may take seconds.
-pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
-    if !follows(spec) {
+pub(crate) fn rings(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Vec<Ring> {
+    if !is_streaming(spec) {
         return Vec::new();
     }
     let mut by_source: HashMap<Address, Vec<&OtherJob>> = HashMap::new();
     for other in others {
-        if other.spec.name != spec.name && follows(&other.spec) {
+        if other.spec.name != spec.name && is_streaming(&other.spec) {
             for source in sources(&other.spec) {
                 by_source.entry(source).or_default().push(other);
             }
@@ -114,14 +114,14 @@ pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Rin
         meta_schema: spec.sink.meta_schema(),
         by_source,
     };
-    if !search.leads_home() {
+    if !search.reaches_source() {
         return Vec::new();
     }
     own.iter().filter_map(|table| search.worst_ring(table)).collect()
 }
 
 /// Whether the job streams changes. A snapshot-only job cannot be part of a ring.
-fn follows(spec: &JobSpec) -> bool {
+fn is_streaming(spec: &JobSpec) -> bool {
     spec.source.start != StartPoint::SnapshotOnly
 }
 
@@ -145,10 +145,10 @@ struct Search<'a> {
 }
 
 /// A search state: rows that other jobs have replicated from this job's target to `place`.
-struct Arrived<'a> {
+struct SearchState<'a> {
     place: Address,
     table: TableName,
-    rows: Rows,
+    rows: RowSubset,
     passed: Vec<&'a OtherJob>,
     is_certain: bool,
 }
@@ -159,7 +159,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether any path of jobs leads back to the source, ignoring tables. This cheap check rules out a ring in nearly all cases.
-    fn leads_home(&self) -> bool {
+    fn reaches_source(&self) -> bool {
         let (mut seen, mut next) = (HashSet::from([self.start.clone()]), vec![self.start.clone()]);
         while let Some(place) = next.pop() {
             for other in self.from(&place) {
@@ -176,8 +176,8 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the ring that is most certain to duplicate this table's rows, preferring the shortest.
-    fn worst_ring(&self, table: &Own) -> Option<Ring> {
-        let ways = [(true, Answer::Yes), (true, Answer::Unknown), (false, Answer::Unknown)];
+    fn worst_ring(&self, table: &JobTableInfo) -> Option<Ring> {
+        let ways = [(true, Overlap::Yes), (true, Overlap::Unknown), (false, Overlap::Unknown)];
         let ring = |is_same_table| {
             let mut ways = ways.into_iter();
             ways.find_map(|(only_wanted, least)| self.ring(table, only_wanted, least, is_same_table))
@@ -188,9 +188,9 @@ impl<'a> Search<'a> {
     /// Returns the shortest ring in which each job forwards the rows with a certainty of at least `least`. `only_wanted`
     /// restricts the search to jobs that run. If `is_same_table` is true, the rows must return to the original table; otherwise
     /// they must return to another table on the same server.
-    fn ring(&self, table: &Own, only_wanted: bool, least: Answer, is_same_table: bool) -> Option<Ring> {
+    fn ring(&self, table: &JobTableInfo, only_wanted: bool, least: Overlap, is_same_table: bool) -> Option<Ring> {
         let mut seen = HashSet::new();
-        let mut next = VecDeque::from([Arrived {
+        let mut next = VecDeque::from([SearchState {
             place: self.start.clone(),
             table: table.target.clone(),
             rows: table.rows.clone(),
@@ -206,19 +206,19 @@ impl<'a> Search<'a> {
                 let Some(chosen) = choose_one(&other.spec.tables, &other.spec.selection, &arrived.table) else {
                     continue;
                 };
-                let rows = Rows::of_chosen(&chosen);
-                let travels = arrived.rows.travel_on(&rows);
+                let rows = RowSubset::from_chosen(&chosen);
+                let travels = arrived.rows.overlaps(&rows);
                 let place = address(other.spec.sink.endpoint());
-                let is_home = self.home.contains(&place) && (folded(&chosen.to) == folded(&table.source)) == is_same_table;
+                let is_home = self.home.contains(&place) && (fold_case(&chosen.to) == fold_case(&table.source)) == is_same_table;
                 let returns = if is_home && is_same_table {
-                    rows.travel_on(&table.rows)
+                    rows.overlaps(&table.rows)
                 } else {
-                    Answer::Yes
+                    Overlap::Yes
                 };
                 if travels.min(returns) < least {
                     continue;
                 }
-                let is_certain = arrived.is_certain && travels.min(returns) == Answer::Yes;
+                let is_certain = arrived.is_certain && travels.min(returns) == Overlap::Yes;
                 let passed = [arrived.passed.as_slice(), &[*other]].concat();
                 if is_home {
                     return Some(Ring {
@@ -233,8 +233,8 @@ impl<'a> Search<'a> {
                             .count(),
                     });
                 }
-                if seen.len() < HOPS_MAX && seen.insert((&other.spec.name, folded(&chosen.to))) {
-                    next.push_back(Arrived {
+                if seen.len() < HOPS_MAX && seen.insert((&other.spec.name, fold_case(&chosen.to))) {
+                    next.push_back(SearchState {
                         place,
                         table: chosen.to,
                         rows,
@@ -250,27 +250,36 @@ impl<'a> Search<'a> {
 
 /// Returns the two-job rings that a job would form with jobs in the opposite direction, which may belong to any cluster.
 /// `guarded` names the jobs that are known to have a loop guard.
-pub(crate) fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str, guarded: &[String]) -> Vec<Ring> {
+pub(crate) fn rings_with(
+    spec: &JobSpec,
+    own: &[JobTableInfo],
+    upstream: &[Upstream],
+    target_uuid: &str,
+    guarded: &[String],
+) -> Vec<Ring> {
     let mut rings = Vec::new();
     for back in upstream
         .iter()
-        .filter(|back| follows(spec) && back.source_uuid == target_uuid)
+        .filter(|back| is_streaming(spec) && back.source_uuid == target_uuid)
     {
         let writer = &back.writer;
-        for own in own.iter().filter(|own| writer.target.to_lowercase() == folded(&own.source)) {
-            let is_same_table = writer.source.to_lowercase() == folded(&own.target);
+        for own in own
+            .iter()
+            .filter(|own| writer.target.to_lowercase() == fold_case(&own.source))
+        {
+            let is_same_table = writer.source.to_lowercase() == fold_case(&own.target);
             let returns = if is_same_table {
-                own.rows.travel_on(&writer.rows)
+                own.rows.overlaps(&writer.rows)
             } else {
-                Answer::Yes
+                Overlap::Yes
             };
-            let certainty = returns.min(writer.rows.travel_on(&own.rows));
-            if certainty > Answer::No {
+            let certainty = returns.min(writer.rows.overlaps(&own.rows));
+            if certainty > Overlap::No {
                 rings.push(Ring {
                     table: own.source.to_string(),
                     jobs: vec![writer.job.clone()],
                     is_closed: back.is_running,
-                    is_certain: certainty == Answer::Yes,
+                    is_certain: certainty == Overlap::Yes,
                     other_name: (!is_same_table).then(|| own.target.to_string()),
                     guards: usize::from(guarded.contains(&writer.job)),
                 });
@@ -295,7 +304,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
             Severity::Fail,
             ErrorCode::ReplicationLoop,
             OBJECT,
-            words(job, &lost),
+            describe_rings(job, &lost),
             expected,
             fix,
         );
@@ -306,7 +315,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     if guarded.is_empty() {
         return Finding::ok(ErrorCode::ReplicationLoop, OBJECT, "no other job replicates the rows back");
     }
-    let (policy, found) = (spec.conflict_policy(), words(job, &guarded));
+    let (policy, found) = (spec.conflict_policy(), describe_rings(job, &guarded));
     if spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_none())
         && (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause)
     {
@@ -339,7 +348,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         severity,
         ErrorCode::ReplicationLoop,
         OBJECT,
-        words(job, &named),
+        describe_rings(job, &named),
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
         format!(
             "set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
@@ -352,11 +361,11 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
 /// Rejects a job with a loop guard if a change could reach a server by two paths, as in a full mesh, and so be applied twice.
 /// Renames are not followed, so only jobs that replicate the table under the same name are considered. Returns `None` if there is
 /// at most one path.
-pub(crate) fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
+pub(crate) fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Option<Finding> {
     let others = others
         .iter()
         .map(|other| &other.spec)
-        .filter(|other| other.name != spec.name && follows(other));
+        .filter(|other| other.name != spec.name && is_streaming(other));
     let jobs: Vec<&JobSpec> = others
         .chain([spec])
         .filter(|job| job.has_loop_guard() && spec.has_loop_guard())
@@ -408,9 +417,9 @@ fn reached_twice<'a>(
     })
 }
 
-fn words(job: &str, rings: &[&Ring]) -> String {
+fn describe_rings(job: &str, rings: &[&Ring]) -> String {
     // Deduplicate, because the job table and the source may both report the same ring.
-    let all: BTreeSet<String> = rings.iter().map(|ring| ring.words(job)).collect();
+    let all: BTreeSet<String> = rings.iter().map(|ring| ring.describe(job)).collect();
     let mut words: Vec<String> = all.iter().take(SHOWN_MAX).cloned().collect();
     if all.len() > SHOWN_MAX {
         words.push(format!("and {} more tables", all.len() - SHOWN_MAX));
@@ -418,31 +427,31 @@ fn words(job: &str, rings: &[&Ring]) -> String {
     words.join("; ")
 }
 
-fn folded(name: &TableName) -> String {
+fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
 
 /// The jobs that might form a ring with a job that is about to start. Collecting them from the job table is cheap. It is a
 /// separate step so that the slow check (`refusal`) can run elsewhere, without the job table.
 #[derive(Clone, Debug, Default)]
-pub struct Rivals {
+pub struct PrecedingJobs {
     /// The stored specs of the jobs that take precedence; empty if none of them writes to this job's source, which rules out a
     /// ring.
     specs: Vec<Value>,
 }
 
-impl Rivals {
+impl PrecedingJobs {
     /// Collects the jobs that take precedence over this one. If two jobs form a ring, the one that is already running wins. If
     /// both or neither are running, the first by name wins.
-    pub fn of<'a>(record: &JobRecord, spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>) -> Self {
+    pub fn new<'a>(record: &JobRecord, spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>) -> Self {
         let is_running = |record: &JobRecord| record.claim.as_ref().is_some_and(|claim| !claim.is_released);
         let goes_first = |other: &&JobRecord| match (is_running(other), is_running(record)) {
             (true, false) => true,
             (false, true) => false,
             _ => other.name < record.name,
         };
-        let others =
-            table.filter(|other| other.name != record.name && other.is_alive() && matches!(effective(other), Effective::Run(_)));
+        let others = table
+            .filter(|other| other.name != record.name && other.is_alive() && matches!(effective(other), EffectiveState::Run(_)));
         let specs: Vec<&Value> = others
             .filter(goes_first)
             .filter_map(|other| Some(&other.newest_spec()?.1.spec))
@@ -479,7 +488,7 @@ impl Rivals {
 
 /// Guesses a job's tables without querying the source. The result has the tables named in the job's spec, the tables on its
 /// source that other jobs name as their targets, and one placeholder table per schema.
-fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<Own> {
+fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<JobTableInfo> {
     let any = |schema: &str, table: &str| TableName {
         schema: schema.to_owned(),
         table: table.to_owned(),
@@ -508,7 +517,7 @@ fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<Own> {
     let chosen = names
         .iter()
         .filter_map(|name| choose_one(&spec.tables, &spec.selection, name));
-    chosen.map(|chosen| Own::of(&chosen, None)).collect()
+    chosen.map(|chosen| JobTableInfo::new(&chosen, None)).collect()
 }
 
 #[cfg(test)]
@@ -546,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn two_jobs_in_opposite_directions_are_refused_by_both_names() {
+    fn two_job_cycle_error_names_both_jobs() {
         let there = job("there", "a", "b", &[("shop.orders", "", "")]);
         let back = job("back", "B", "A", &[("shop.orders", "", "")]);
         assert_eq!(
@@ -558,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_on_the_other_side_counts_and_patterns_are_followed() {
+    fn detects_cycle_through_renames_and_patterns() {
         let there = job("there", "a", "b", &[("shop./(.*)/", "dr.o_$1", "")]);
         assert!(
             reported(
@@ -583,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_of_three_is_refused_and_a_chain_is_not() {
+    fn ring_of_three_is_refused_and_a_chain_is_not() {
         let hop = |name, from, to| job(name, from, to, &[("shop.orders", "", "")]);
         let chain = [hop("one", "a", "b"), hop("two", "b", "c")];
         assert_eq!(reported(&hop("three", "c", "d"), &chain), None);
@@ -592,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_are_apart_by_a_number_go_both_ways() {
+    fn disjoint_numeric_filters_allow_both_directions() {
         let way = |name, from, to, filter| job(name, from, to, &[("shop.orders", "", filter)]);
         let there = way("there", "a", "b", "site = 1");
         assert_eq!(
@@ -603,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn directions_that_only_texts_may_keep_apart_are_reported_but_not_refused() {
+    fn text_filters_give_only_warning() {
         let way = |name, from, to, filter| job(name, from, to, &[("shop.orders", "", filter)]);
         let there = OtherJob {
             spec: way("there", "a", "b", "region = 'cn'"),
@@ -621,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn many_jobs_between_many_servers_are_searched_in_a_moment() {
+    fn large_topology_is_searched_quickly() {
         let hosts: Vec<String> = (0..25).map(|at| format!("h{at}")).collect();
         let hops = hosts.windows(2).flat_map(|pair| {
             (0..2).map(move |copy| OtherJob {
@@ -636,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_ends_closes_no_ring() {
+    fn one_time_copy_forms_no_ring() {
         let there = job("there", "a", "b", &[("shop.orders", "", "")]);
         let mut back = job("back", "b", "a", &[("shop.orders", "", "")]);
         back.source.start = StartPoint::SnapshotOnly;
@@ -644,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_back_to_a_standby_closes_a_ring_too() {
+    fn detects_ring_through_standby() {
         let mut there = job("there", "a", "b", &[("shop.orders", "", "")]);
         there.source.standbys.push(("a2".into(), 3306));
         let back = job("back", "b", "a2", &[("shop.orders", "", "")]);
@@ -658,7 +667,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_is_taken_only_if_all_of_its_jobs_have_a_loop_guard() {
+    fn ring_requires_loop_guard_on_every_job() {
         let (there, back) = (guarded("there", "a", "b", ""), guarded("back", "b", "a", ""));
         let unguarded = job("there", "a", "b", &[("shop.orders", "", "")]);
         assert_eq!(reported(&back, &[there]), None);
@@ -667,21 +676,21 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_a_loop_guard_would_keep_from_another_table_at_home_are_refused() {
+    fn guarded_ring_into_different_table_is_rejected() {
         let back = guarded("back", "b", "a", "archive.orders");
         let found = reported(&guarded("there", "a", "b", ""), &[back]).expect("it is refused");
         assert!(found.contains("job back replicates it back as archive.orders"), "{found}");
     }
 
     #[test]
-    fn rings_and_stars_have_one_way_between_two_servers_and_a_mesh_has_two() {
+    fn only_mesh_has_duplicate_paths() {
         let has_two_paths = |hops: &[&str]| {
             let job = |hop: &&str| OtherJob {
                 spec: guarded(hop, &hop[..1], &hop[1..], ""),
                 is_wanted: true,
             };
             let jobs: Vec<OtherJob> = hops.iter().map(job).collect();
-            duplicate_path(&jobs[0].spec, &Own::named(&jobs[0].spec), &jobs).is_some()
+            duplicate_path(&jobs[0].spec, &JobTableInfo::named(&jobs[0].spec), &jobs).is_some()
         };
         assert!(!has_two_paths(&["ab", "bc", "ca"]));
         assert!(!has_two_paths(&["ha", "ah", "hb", "bh"]));

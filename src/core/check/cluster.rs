@@ -46,7 +46,7 @@ pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
         .cloned()
 }
 
-pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
+pub fn check_reachable(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     let (id, side) = match task {
         Task::Source => (ErrorCode::SourceReachability, "source"),
         Task::Sink => (ErrorCode::TargetReachability, "target"),
@@ -81,7 +81,7 @@ pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
 }
 
 /// Checks that some peer is both eligible to run a task and able to reach its database.
-pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
+pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
     let id = match task {
         Task::Source => ErrorCode::SourcePlacement,
         Task::Sink => ErrorCode::SinkPlacement,
@@ -97,7 +97,7 @@ pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding
     let expected = "a peer that has free capacity, satisfies the constraints and can reach the database";
     if able.is_empty() {
         let found = if ranking.eligible.is_empty() {
-            ranking.why_nobody(task)
+            ranking.unplaced_reason(task)
         } else {
             "none of the eligible peers can reach the database".to_owned()
         };
@@ -131,7 +131,7 @@ pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding
 }
 
 /// Checks the clock skew of the two databases and the inspecting peers. Each reading is relative to the requesting peer's clock.
-pub fn clocks(readings: &[(String, ClockReading)]) -> Option<Finding> {
+pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Finding> {
     let object = "clocks of databases and peers";
     let (first, last) = (
         readings.iter().min_by_key(|(_, reading)| reading.ahead_us)?,
@@ -159,7 +159,7 @@ fn seconds(microseconds: u64) -> String {
 }
 
 /// Returns the finding for a database whose inspecting peer did not respond.
-pub fn unanswered(side: &str, peer: &str, reason: &str) -> Finding {
+pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
     Finding::bad(
         Severity::Fail,
         ErrorCode::SideNotChecked,
@@ -187,8 +187,8 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_no_peer_reaches_is_a_failure() {
-        let severity = |names| reached(Task::Source, "db:3306", &answers(names)).severity;
+    fn unreachable_database_fails_check() {
+        let severity = |names| check_reachable(Task::Source, "db:3306", &answers(names)).severity;
         assert_eq!(severity(&[("a", true), ("b", true)]), Severity::Ok);
         assert_eq!(
             severity(&[("a", true), ("b", false)]),
@@ -197,34 +197,34 @@ mod tests {
         );
         assert_eq!(severity(&[("a", false), ("b", false)]), Severity::Fail);
         assert_eq!(severity(&[]), Severity::Fail);
-        let found = reached(Task::Sink, "db:3306", &answers(&[("a", false), ("b", false)])).found;
+        let found = check_reachable(Task::Sink, "db:3306", &answers(&[("a", false), ("b", false)])).found;
         assert!(found.contains("a: refused") && found.contains("b: refused"), "{found}");
     }
 
     #[test]
-    fn a_task_needs_a_peer_that_may_and_can() {
+    fn task_needs_eligible_peer_with_connectivity() {
         let roster = vec![member("a", "shanghai"), member("b", "shanghai"), member("c", "paris")];
         let ranking = rank(&spec("orders"), Task::Source, &roster);
-        let severity = |names| placed(Task::Source, &ranking, &answers(names)).severity;
+        let severity = |names| check_placement(Task::Source, &ranking, &answers(names)).severity;
         assert_eq!(severity(&[("a", true), ("b", true)]), Severity::Ok);
         assert_eq!(severity(&[("a", true), ("c", true)]), Severity::Warn, "c may not");
         assert_eq!(severity(&[("c", true)]), Severity::Fail);
     }
 
     #[test]
-    fn an_eligible_peer_that_cannot_log_in_is_named_with_its_error() {
+    fn login_failure_names_peer_and_error() {
         let roster = vec![member("a", "shanghai"), member("b", "shanghai"), member("c", "paris")];
         let ranking = rank(&spec("orders"), Task::Source, &roster);
-        let finding = placed(Task::Source, &ranking, &answers(&[("a", true), ("b", false), ("c", false)]));
+        let finding = check_placement(Task::Source, &ranking, &answers(&[("a", true), ("b", false), ("c", false)]));
         assert_eq!(finding.found.as_str(), "a only; b cannot take over: refused");
     }
 
     #[test]
-    fn clocks_are_apart_only_beyond_what_the_round_trips_leave_open() {
+    fn clock_skew_allows_for_round_trip_time() {
         let reading = |ahead_us, within_us| ClockReading { ahead_us, within_us };
         let severity = |us, doubt| {
             let both = [("sh-1".to_owned(), reading(0, 0)), ("source".to_owned(), reading(us, doubt))];
-            clocks(&both).expect("two clocks").severity
+            check_clock_skew(&both).expect("two clocks").severity
         };
         assert_eq!(severity(900_000, 0), Severity::Ok);
         assert_eq!(severity(1_500_000, 600_000), Severity::Ok);

@@ -81,7 +81,7 @@ impl Finding {
     }
 
     /// Converts a fault into a failed finding.
-    pub fn of_fault(fault: Fault) -> Self {
+    pub fn from_fault(fault: Fault) -> Self {
         Self::bad(
             Severity::Fail,
             fault.code,

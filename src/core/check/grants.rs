@@ -10,7 +10,7 @@ use crate::core::filter::expr::name_sql;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::address;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint};
-use crate::core::kafka::commands::grant_rights;
+use crate::core::kafka::commands::acl_commands;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
@@ -66,7 +66,7 @@ pub struct JobGrants {
 }
 
 impl JobGrants {
-    pub fn of(spec: &JobSpec) -> Self {
+    pub fn new(spec: &JobSpec) -> Self {
         let rules = rules_of(&spec.tables, &spec.selection);
         Self {
             source: source(spec, &rules),
@@ -78,9 +78,9 @@ impl JobGrants {
     }
 
     /// Returns the additional grants that `peer switch` needs. In the failback job, the two accounts swap roles.
-    pub fn of_switch(spec: &JobSpec) -> Self {
+    pub fn for_switch(spec: &JobSpec) -> Self {
         use GrantNeed::Always;
-        let Self { mut source, mut target } = Self::of(&failback(spec, StartPoint::Now));
+        let Self { mut source, mut target } = Self::new(&failback(spec, StartPoint::Now));
         let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().map(target_scope));
         for account in [&mut source, &mut target] {
             account.statements.drain(..2);
@@ -169,7 +169,7 @@ fn kafka_target(sink: &KafkaSink) -> AccountGrants {
     AccountGrants {
         address: address(&sink.endpoint),
         account: sink.endpoint.user.clone(),
-        statements: grant_rights(sink).into_iter().map(statement).collect(),
+        statements: acl_commands(sink).into_iter().map(statement).collect(),
     }
 }
 
@@ -400,12 +400,12 @@ mod tests {
     }
 
     #[test]
-    fn a_job_of_one_table_reads_that_table_and_no_password_is_printed() {
+    fn single_table_job_gets_table_grant_without_password() {
         let mut job = spec("orders");
         job.source.endpoint.user = "repl".into();
         job.source.endpoint.password = Secret::Text("hunter2".into());
         job.tables = vec![TableName::new("my_shop", "orders")];
-        let grants = JobGrants::of(&job);
+        let grants = JobGrants::new(&job);
         assert_eq!(
             needed(&grants.source),
             [
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_and_new_names_give_the_narrowest_scope_that_takes_them_all() {
+    fn patterns_and_renames_get_narrowest_scope() {
         let rule = |schema: &str, to: Option<&str>| TableRule {
             to: Renaming {
                 schema: to.map(str::to_owned),

@@ -14,7 +14,7 @@ pub struct GuardContext {
 
 impl GuardContext {
     /// Builds the context from the job table. `resolve` replaces each database group in a job's spec with that group's primary.
-    pub fn of<'a>(spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>, resolve: impl Fn(JobSpec) -> JobSpec) -> Self {
+    pub fn new<'a>(spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>, resolve: impl Fn(JobSpec) -> JobSpec) -> Self {
         let has_guard = |record: &&JobRecord| {
             let newest = record.newest_spec().filter(|_| record.is_alive());
             newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)

@@ -2,7 +2,7 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::printable::some_of;
+use crate::core::printable::abbreviated_list;
 
 /// The settings of a server that keep changes out of its binary log.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +64,10 @@ impl LogSettings {
              TRUNCATE statements are not logged";
             return Finding::bad(Severity::Warn, code, object, found, "no filter", fix);
         }
-        let found = format!("a filter that keeps changes to {} out of the binary log", some_of(&dropped));
+        let found = format!(
+            "a filter that keeps changes to {} out of the binary log",
+            abbreviated_list(&dropped)
+        );
         let fix = format!("{fix}. If the job has already run, {RECOVERY}");
         Finding::bad(Severity::Fail, code, object, found, "every change in the binary log", fix)
     }
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_fails_if_it_drops_a_schema_of_the_job_or_its_marks_and_warns_otherwise() {
+    fn filter_fails_only_if_it_drops_needed_schema() {
         let names = |list: &[&str]| Vec::from_iter(list.iter().map(ToString::to_string));
         for (included, ignored, marks, expected) in [
             (&[][..], &[][..], Some("meta"), Severity::Ok),

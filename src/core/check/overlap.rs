@@ -1,8 +1,8 @@
 //! Which other jobs write to a job's target tables, and whether that is allowed (PEER1826).
 //!
-//! Other jobs' tables come from two places: their specs in the job table (`of_job`), and the meta tables on the target
+//! Other jobs' tables come from two places: their specs in the job table (`overlaps_with_job`), and the meta tables on the target
 //! (`mysql::preflight::other_jobs`). `findings` treats both alike for `peer plan`, `peer check` and `peer submit`. It uses the
-//! same rule as the check at job start (`core::scope::merge::may_clash`). Pure.
+//! same rule as the check at job start (`core::scope::merge::may_collide`). Pure.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
-use crate::core::scope::matcher::{Matcher, leads_to};
-use crate::core::scope::merge::{Rows, may_clash};
-use crate::core::scope::selection::{Chosen, TablePattern, choose_one, rules_of};
+use crate::core::scope::matcher::{Matcher, may_map_to};
+use crate::core::scope::merge::{RowSubset, may_collide};
+use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
 
 const OBJECT: &str = "other jobs on the target";
@@ -22,10 +22,10 @@ const SHOWN_MAX: usize = 8;
 
 /// A table of the job that is being checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Own {
+pub struct JobTableInfo {
     pub source: TableName,
     pub target: TableName,
-    pub rows: Rows,
+    pub rows: RowSubset,
     /// The table's key columns on the target, in lowercase; `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Vec<String>>,
@@ -35,23 +35,23 @@ pub struct Own {
     pub is_merged: bool,
 }
 
-impl Own {
-    pub fn of(chosen: &Chosen, key: Option<Vec<String>>) -> Self {
+impl JobTableInfo {
+    pub fn new(chosen: &SelectedTable, key: Option<Vec<String>>) -> Self {
         Self {
             source: chosen.name.clone(),
             target: chosen.to.clone(),
-            rows: Rows::of_chosen(chosen),
+            rows: RowSubset::from_chosen(chosen),
             key,
             is_merged: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         }
     }
 
-    pub fn of_table(table: &TableSchema) -> Self {
+    pub fn from_table(table: &TableSchema) -> Self {
         let target = table.on_target();
         Self {
             source: table.name.clone(),
             target: target.name.clone(),
-            rows: Rows::of_table(table),
+            rows: RowSubset::from_table(table),
             key: Some(target.key_names()),
             is_merged: table.map.as_ref().is_some_and(|map| map.merge),
         }
@@ -62,7 +62,7 @@ impl Own {
         let rules = rules_of(&spec.tables, &spec.selection);
         let names = rules.iter().filter_map(|rule| exact(&rule.which));
         let chosen = names.filter_map(|name| choose_one(&spec.tables, &spec.selection, &name));
-        chosen.map(|chosen| Self::of(&chosen, None)).collect()
+        chosen.map(|chosen| Self::new(&chosen, None)).collect()
     }
 }
 
@@ -74,7 +74,7 @@ pub struct OverlappingTable {
     pub source: String,
     /// The table of the target, `schema.table`.
     pub target: String,
-    pub rows: Rows,
+    pub rows: RowSubset,
     pub certainty: Certainty,
     /// Whether the other job declares that the merged tables have disjoint keys. The declaration covers both jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -93,10 +93,10 @@ pub enum Certainty {
 }
 
 /// Returns the tables and patterns in another job's spec that map to the same target tables as `own`.
-pub(crate) fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
+pub(crate) fn overlaps_with_job(other: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
     let mut writers: Vec<OverlappingTable> = Vec::new();
     for table in own {
-        writers.extend(into(other, &table.target));
+        writers.extend(writers_into(other, &table.target));
     }
     writers.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     writers.dedup();
@@ -104,7 +104,7 @@ pub(crate) fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
 }
 
 /// Whether both jobs write to the same server address and, for Kafka, use the same topic prefix.
-pub(crate) fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
+pub(crate) fn has_same_target(spec: &JobSpec, other: &JobSpec) -> bool {
     let [prefix, other_prefix] = [spec, other].map(|job| match &job.sink.kind {
         SinkSpec::Mysql(_) => None,
         SinkSpec::Kafka(sink) => Some(&sink.records.topic_prefix),
@@ -113,18 +113,18 @@ pub(crate) fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
     prefix == other_prefix && one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
 }
 
-fn into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
+fn writers_into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
     let mut writers = Vec::new();
     for rule in rules_of(&other.tables, &other.selection).iter() {
         let choose = |name: &TableName| choose_one(&other.tables, &other.selection, name);
-        let is_there = |chosen: &Chosen| folded(&chosen.to) == folded(target) && chosen.rule.as_ref() == Some(rule);
+        let exists = |chosen: &SelectedTable| fold_case(&chosen.to) == fold_case(target) && chosen.rule.as_ref() == Some(rule);
         let found = match exact(&rule.which) {
-            Some(name) => choose(&name).filter(is_there).map(|chosen| (chosen, Certainty::Writes)),
+            Some(name) => choose(&name).filter(exists).map(|chosen| (chosen, Certainty::Writes)),
             None if rule.to.schema.is_none() && rule.to.table.is_none() => {
-                choose(target).filter(is_there).map(|chosen| (chosen, Certainty::May))
+                choose(target).filter(exists).map(|chosen| (chosen, Certainty::May))
             }
-            None => leads_to(&rule.which, &rule.to, target).then(|| {
-                let chosen = Chosen {
+            None => may_map_to(&rule.which, &rule.to, target).then(|| {
+                let chosen = SelectedTable {
                     name: target.clone(),
                     to: target.clone(),
                     rule: Some(rule.clone()),
@@ -137,7 +137,7 @@ fn into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
             job: other.name.0.clone(),
             source: rule.which.to_string(),
             target: target.to_string(),
-            rows: Rows::of_chosen(&chosen),
+            rows: RowSubset::from_chosen(&chosen),
             certainty,
             is_merged: rule.merge,
         }));
@@ -147,19 +147,19 @@ fn into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
 
 /// Returns the table name if the pattern can match only one table.
 fn exact(which: &TablePattern) -> Option<TableName> {
-    Matcher::of(which).ok()?.exact()
+    Matcher::new(which).ok()?.exact()
 }
 
-fn folded(name: &TableName) -> String {
+fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
 
 /// Returns the findings about other jobs that write to this job's target tables.
-pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding> {
-    let (clashes, doubts) = clashes(own, writers);
+pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable]) -> Vec<Finding> {
+    let (clashes, doubts) = collisions(own, writers);
     let mut findings = Vec::new();
-    findings.extend(bad(Severity::Fail, &clashes));
-    findings.extend(bad(Severity::Warn, &doubts));
+    findings.extend(collision_finding(Severity::Fail, &clashes));
+    findings.extend(collision_finding(Severity::Warn, &doubts));
     if findings.is_empty() {
         let found = match writers.is_empty() {
             true => "no other job writes to the same tables",
@@ -171,7 +171,7 @@ pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding
 }
 
 /// Returns the finding that the target could not be queried, so that only the job table was checked.
-pub(crate) fn not_asked(reason: &str) -> Finding {
+pub(crate) fn target_unavailable(reason: &str) -> Finding {
     Finding::bad(
         Severity::Warn,
         ErrorCode::OverlappingJobs,
@@ -183,20 +183,26 @@ pub(crate) fn not_asked(reason: &str) -> Finding {
 }
 
 /// Returns the jobs in `writers` whose keys could collide with this table's keys.
-pub(crate) fn clashing_jobs<'a>(table: &Own, writers: &'a [OverlappingTable]) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (certain, doubtful) = clashes(std::slice::from_ref(table), writers);
+pub(crate) fn colliding_jobs<'a>(
+    table: &JobTableInfo,
+    writers: &'a [OverlappingTable],
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let (certain, doubtful) = collisions(std::slice::from_ref(table), writers);
     certain.into_iter().chain(doubtful).map(|writer| writer.job.as_str())
 }
 
 /// Returns the writers whose keys could collide with this job's keys: first the certain writers, then the possible ones.
-fn clashes<'a>(own: &[Own], writers: &'a [OverlappingTable]) -> (Vec<&'a OverlappingTable>, Vec<&'a OverlappingTable>) {
+fn collisions<'a>(
+    own: &[JobTableInfo],
+    writers: &'a [OverlappingTable],
+) -> (Vec<&'a OverlappingTable>, Vec<&'a OverlappingTable>) {
     let mut by_target: HashMap<String, Vec<&OverlappingTable>> = HashMap::new();
     for writer in writers {
         by_target.entry(writer.target.to_lowercase()).or_default().push(writer);
     }
     let (mut certain, mut doubtful, mut reported) = (Vec::new(), Vec::new(), HashSet::new());
     for table in own {
-        let Some(writers) = by_target.get(&folded(&table.target)) else {
+        let Some(writers) = by_target.get(&fold_case(&table.target)) else {
             continue;
         };
         // The same job may be reported by both the job table and the target. If a job certainly writes to this table, ignore its
@@ -209,12 +215,12 @@ fn clashes<'a>(own: &[Own], writers: &'a [OverlappingTable]) -> (Vec<&'a Overlap
                 _ if sure_jobs.contains(writer.job.as_str()) => continue,
                 _ => &mut doubtful,
             };
-            if may_clash(
+            if may_collide(
                 table.is_merged || writer.is_merged,
                 &table.rows,
                 table.key.as_deref(),
                 &writer.rows,
-            ) && reported.insert(words(writer))
+            ) && reported.insert(describe_writer(writer))
             {
                 found.push(*writer);
             }
@@ -223,9 +229,9 @@ fn clashes<'a>(own: &[Own], writers: &'a [OverlappingTable]) -> (Vec<&'a Overlap
     (certain, doubtful)
 }
 
-fn bad(severity: Severity, clashes: &[&OverlappingTable]) -> Option<Finding> {
+fn collision_finding(severity: Severity, clashes: &[&OverlappingTable]) -> Option<Finding> {
     let first = clashes.first()?;
-    let mut found: Vec<String> = clashes.iter().take(SHOWN_MAX).map(|writer| words(writer)).collect();
+    let mut found: Vec<String> = clashes.iter().take(SHOWN_MAX).map(|writer| describe_writer(writer)).collect();
     if clashes.len() > SHOWN_MAX {
         found.push(format!("{} more", clashes.len() - SHOWN_MAX));
     }
@@ -244,7 +250,7 @@ fn bad(severity: Severity, clashes: &[&OverlappingTable]) -> Option<Finding> {
     ))
 }
 
-fn words(writer: &OverlappingTable) -> String {
+fn describe_writer(writer: &OverlappingTable) -> String {
     let OverlappingTable { job, source, target, .. } = writer;
     match writer.certainty {
         Certainty::Writes => format!("job {job} writes to {target} from {source}"),
@@ -295,9 +301,9 @@ pub(crate) mod tests {
     }
 
     fn reported_of(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
-        let mut own = Own::named(&job("new", own, vec![]));
+        let mut own = JobTableInfo::named(&job("new", own, vec![]));
         own[0].key = Some(vec!["id".into()]);
-        let found = findings(&own, &of_job(other, &own));
+        let found = findings(&own, &overlaps_with_job(other, &own));
         assert_eq!(found.len(), 1, "{found:?}");
         (found[0].severity, found[0].found.to_string())
     }
@@ -308,10 +314,10 @@ pub(crate) mod tests {
 
     /// Comparing each writer with every other would take an hour here.
     #[test]
-    fn fifty_thousand_writers_of_one_table_are_each_counted_once() {
+    fn counts_fifty_thousand_writers_once_each() {
         let other = old(rule("shop", "orders", "", ""));
-        let own = Own::named(&other);
-        let writer = of_job(&other, &own).remove(0);
+        let own = JobTableInfo::named(&other);
+        let writer = overlaps_with_job(&other, &own).remove(0);
         let named = |number: u32| OverlappingTable {
             job: (number % 50_000).to_string(),
             ..writer.clone()
@@ -321,7 +327,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_table_that_another_job_writes_is_refused_by_the_name_of_both() {
+    fn shared_table_error_names_both_jobs() {
         for (other, found) in [
             (
                 rule("shop", "orders", "", ""),
@@ -342,7 +348,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn keys_that_cannot_clash_and_an_operators_word_let_two_jobs_into_one_table() {
+    fn disjoint_keys_or_merge_allow_shared_table() {
         let high = old(rule("shop", "orders", "", "id >= 10"));
         assert_eq!(reported("id < 10", &high).0, Severity::Ok);
         assert_eq!(reported("id <= 10", &high).0, Severity::Fail);
@@ -356,7 +362,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_pattern_that_may_lead_there_is_a_warning() {
+    fn possibly_overlapping_pattern_warns() {
         for other in [
             old(rule("shop", "/o.*/", "", "")),
             old(rule("/s(.*)/", "/.*_(.*)/", "s$1.$1rs", "")),
@@ -381,9 +387,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_the_target_knows_of_a_job_counts_more_than_its_pattern() {
-        let own = Own::named(&job("new", vec![rule("shop", "orders", "", "")], vec![]));
-        let mut writers = of_job(&old(rule("shop", "/o.*/", "", "")), &own);
+    fn target_metadata_overrides_pattern() {
+        let own = JobTableInfo::named(&job("new", vec![rule("shop", "orders", "", "")], vec![]));
+        let mut writers = overlaps_with_job(&old(rule("shop", "/o.*/", "", "")), &own);
         let known = OverlappingTable {
             source: "shop.orders".into(),
             certainty: Certainty::Writes,
@@ -396,10 +402,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn two_jobs_have_one_target_by_its_address() {
+    fn targets_are_compared_by_address() {
         let (one, mut other) = (spec("new"), spec("old"));
-        assert!(is_one_target(&one, &other));
+        assert!(has_same_target(&one, &other));
         other.sink.endpoint_mut().port += 1;
-        assert!(!is_one_target(&one, &other));
+        assert!(!has_same_target(&one, &other));
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::check::circular::{Ring, Upstream};
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::overlap::{OverlappingTable, Own};
+use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::JobSpec;
@@ -37,13 +37,13 @@ impl Side {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Part {
+pub enum CheckPart {
     /// Check whether the peer can reach the two databases.
     Reach,
     Source,
     /// Inspect the target, and compare it with the facts from the source.
     Target,
-    /// List the other jobs that write to the target tables in `CheckQuestion::own`.
+    /// List the other jobs that write to the target tables in `CheckRequest::own`.
     Writers,
     /// Fetch the TLS certificate of this task's server, without logging in.
     Certificate(Task),
@@ -51,29 +51,29 @@ pub enum Part {
 
 /// A read-only check request to one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckQuestion {
-    pub part: Part,
+pub struct CheckRequest {
+    pub part: CheckPart,
     pub spec: JobSpec,
-    /// The facts from the source. Set only for `Part::Target`, and only if the source could be inspected.
+    /// The facts from the source. Set only for `CheckPart::Target`, and only if the source could be inspected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceFacts>,
     /// Whether the job is already in the job table, in which case existing data on the target belongs to it.
     pub is_known: bool,
-    /// Other jobs in the cluster that write to the same tables. Set only for `Part::Target`.
+    /// Other jobs in the cluster that write to the same tables. Set only for `CheckPart::Target`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writers: Vec<OverlappingTable>,
-    /// The rings that the job would form with other jobs in the cluster. Set only for `Part::Target`.
+    /// The rings that the job would form with other jobs in the cluster. Set only for `CheckPart::Target`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rings: Vec<Ring>,
     /// Names of the jobs of the cluster that have a loop guard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guarded: Vec<String>,
-    /// The replica server ids with which the job would read the binlog. Set only for `Part::Source`.
+    /// The replica server ids with which the job would read the binlog. Set only for `CheckPart::Source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaIds>,
-    /// The job's tables; only with `Part::Writers`.
+    /// The job's tables; only with `CheckPart::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub own: Vec<Own>,
+    pub own: Vec<JobTableInfo>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,25 +87,25 @@ pub struct CheckReport {
     /// When the request arrived, by the responding peer's wall clock, in microseconds since 1970.
     pub received_us: i64,
     pub answered_us: i64,
-    /// Why the peer cannot reach the source. In a response to `Part::Reach`, `None` means that it can.
-    pub source_lost: Option<NotReached>,
-    pub target_lost: Option<NotReached>,
+    /// Why the peer cannot reach the source. In a response to `CheckPart::Reach`, `None` means that it can.
+    pub source_lost: Option<ConnectFailure>,
+    pub target_lost: Option<ConnectFailure>,
     pub findings: Vec<Finding>,
     /// The facts from the source that the checks of the target need.
     pub source: Option<SourceFacts>,
-    /// SHA-256 of the server's certificate. Set only for `Part::Certificate`.
+    /// SHA-256 of the server's certificate. Set only for `CheckPart::Certificate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// The clock offset of the inspected database.
     pub clock: Option<ClockReading>,
-    /// Other jobs that write to the same tables, according to the target. Set only for `Part::Writers`.
+    /// Other jobs that write to the same tables, according to the target. Set only for `CheckPart::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writers: Vec<OverlappingTable>,
 }
 
-impl CheckQuestion {
+impl CheckRequest {
     /// Creates a request for a job that is not in the job table.
-    pub fn of(part: Part, spec: &JobSpec) -> Self {
+    pub fn new(part: CheckPart, spec: &JobSpec) -> Self {
         Self {
             part,
             spec: spec.clone(),
@@ -121,7 +121,7 @@ impl CheckQuestion {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NotReached {
+pub struct ConnectFailure {
     pub fault: Fault,
     /// Whether the server responded but refused the login, so that trying from another peer would not help.
     pub is_refused: bool,
@@ -138,7 +138,7 @@ pub struct ClockReading {
 
 impl ClockReading {
     /// Estimates the offset of a remote clock that read `theirs` between the local times `asked` and `answered`.
-    pub fn of(asked: i64, theirs: i64, answered: i64) -> Self {
+    pub fn new(asked: i64, theirs: i64, answered: i64) -> Self {
         let trip = answered.saturating_sub(asked).max(0);
         Self {
             ahead_us: theirs.saturating_sub(asked.saturating_add(trip / 2)),
@@ -148,7 +148,7 @@ impl ClockReading {
 
     /// Chains two readings: the offsets of A from B and of B from C give the offset of A from C.
     #[must_use]
-    pub fn beside(self, other: Self) -> Self {
+    pub fn chain(self, other: Self) -> Self {
         Self {
             ahead_us: self.ahead_us.saturating_add(other.ahead_us),
             within_us: self.within_us.saturating_add(other.within_us),
@@ -174,10 +174,10 @@ pub struct SourceFacts {
 
 impl SourceFacts {
     /// Returns the job's tables in the form used for the overlap check against other jobs.
-    pub fn own(&self, spec: &JobSpec) -> Vec<Own> {
+    pub fn job_tables(&self, spec: &JobSpec) -> Vec<JobTableInfo> {
         let of = |table: &TableFacts| {
             let chosen = choose_one(&spec.tables, &spec.selection, &table.source)?;
-            Some(Own::of(&chosen, Some(table.key.clone())))
+            Some(JobTableInfo::new(&chosen, Some(table.key.clone())))
         };
         self.tables.iter().filter_map(of).collect()
     }
@@ -246,7 +246,7 @@ pub struct CheckLine {
 
 /// Checks that apply only to a new job: table selection, table support, the start position, existing rows on the target, and
 /// other jobs that write there.
-const OF_BEGINNING: [ErrorCode; 13] = [
+const NEW_JOB_CHECKS: [ErrorCode; 13] = [
     ErrorCode::NoTableSelected,
     ErrorCode::TargetTableCollision,
     ErrorCode::InvalidColumnSelection,
@@ -277,14 +277,14 @@ impl Checks {
 
     /// Removes the checks that apply only to a new job. A job that resumes already has its tables and rows on the target.
     #[must_use]
-    pub fn of_going_on(mut self) -> Self {
-        self.0.retain(|check| !OF_BEGINNING.contains(&check.finding.id));
+    pub fn for_existing_job(mut self) -> Self {
+        self.0.retain(|check| !NEW_JOB_CHECKS.contains(&check.finding.id));
         self
     }
 
     /// Removes the start position check, which does not apply to an existing job whose tables change.
     #[must_use]
-    pub fn of_other_tables(mut self) -> Self {
+    pub fn for_added_tables(mut self) -> Self {
         self.0.retain(|check| check.finding.id != ErrorCode::StartPosition);
         self
     }
@@ -308,7 +308,7 @@ impl Checks {
     }
 
     /// Returns the warnings and failures to show to an operator when the job is accepted anyway.
-    pub fn remarks(&self) -> Vec<CheckLine> {
+    pub fn warnings(&self) -> Vec<CheckLine> {
         let is_remark = |check: &&CheckLine| check.finding.severity >= Severity::Warn && !check.finding.is_advice;
         self.0.iter().filter(is_remark).cloned().collect()
     }
@@ -319,10 +319,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_is_taken_from_the_middle_of_the_round_trip() {
-        let reading = ClockReading::of(1_000, 5_400, 1_800);
+    fn clock_reading_uses_round_trip_midpoint() {
+        let reading = ClockReading::new(1_000, 5_400, 1_800);
         assert_eq!((reading.ahead_us, reading.within_us), (4_000, 400));
-        let sum = reading.beside(ClockReading {
+        let sum = reading.chain(ClockReading {
             ahead_us: -1_000,
             within_us: 100,
         });
@@ -330,17 +330,17 @@ mod tests {
     }
 
     #[test]
-    fn a_job_waits_for_a_peer_and_is_refused_for_a_database() {
+    fn database_failure_blocks_submit_but_missing_peer_does_not() {
         let bad = |severity| Finding::bad(severity, ErrorCode::DatabaseLogin, "o", "f", "e", "x");
         let mut checks = Checks::default();
         checks.add(Side::Cluster, "", [bad(Severity::Fail)]);
         assert!(!checks.is_ok() && checks.refusals().is_empty());
         checks.add(Side::Target, "sh-1", [bad(Severity::Fail), bad(Severity::Warn)]);
-        assert_eq!((checks.refusals().0.len(), checks.remarks().len()), (1, 3));
+        assert_eq!((checks.refusals().0.len(), checks.warnings().len()), (1, 3));
     }
 
     #[test]
-    fn a_job_that_goes_on_is_not_refused_for_what_it_began_with() {
+    fn existing_job_skips_initial_checks() {
         let bad = |id| Finding::bad(Severity::Fail, id, "o", "f", "e", "x");
         let mut checks = Checks::default();
         checks.add(
@@ -349,7 +349,7 @@ mod tests {
             [bad(ErrorCode::StartPosition), bad(ErrorCode::DatabaseLogin)],
         );
         let left: Vec<ErrorCode> = checks
-            .of_going_on()
+            .for_existing_job()
             .refusals()
             .0
             .into_iter()
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_is_one_flat_object() {
+    fn check_serializes_as_flat_object() {
         let check = CheckLine {
             side: Side::Source,
             peer: "sh-1".into(),

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::fault::Fault;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
@@ -20,7 +20,7 @@ pub struct TablesPlan {
     pub faults: Vec<Fault>,
     /// The same tables in the same order, in the form needed to check whether they overlap with the tables of other jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub own: Vec<Own>,
+    pub own: Vec<JobTableInfo>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ impl TablesPlan {
             table.effect = scope.effect(&next, &own.source);
         }
         let before = planned.tables.unwrap_or_default().into_iter().zip(planned.own);
-        let is_leaving = |(_, own): &(TablePlan, Own)| scope.effect(&next, &own.source) == Some(ScopeEffect::Leaves);
+        let is_leaving = |(_, own): &(TablePlan, JobTableInfo)| scope.effect(&next, &own.source) == Some(ScopeEffect::Leaves);
         tables.extend(before.filter(is_leaving).map(|(table, _)| TablePlan {
             effect: Some(ScopeEffect::Leaves),
             ..table
@@ -79,7 +79,7 @@ impl TablesPlan {
 }
 
 impl TablePlan {
-    pub fn of(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
+    pub fn new(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();
         let columns = map.map_or(&[][..], |map| &map.columns).iter().map(|mapped| ColumnPlan {
             source: table.columns[mapped.at].name.clone(),

@@ -11,10 +11,10 @@ const ROWS_START: u64 = 1000;
 const ROWS_MAX: u64 = 50_000;
 /// Target duration of a chunk's read. This is short enough that the chunk's read view does not delay InnoDB's purge on the
 /// source.
-const AIM: Duration = Duration::from_millis(200);
+const TARGET_DURATION: Duration = Duration::from_millis(200);
 /// Target size of a chunk in bytes. The link's credit window must hold several chunks, or reading, sending and applying cannot
 /// overlap.
-const BYTES_AIM: u64 = 1 << 20;
+const TARGET_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkSize {
@@ -44,7 +44,7 @@ impl ChunkSize {
         let by_time = if took.is_zero() {
             self.rows.saturating_mul(2)
         } else {
-            let scaled = u128::from(self.rows) * AIM.as_micros() / took.as_micros().max(1);
+            let scaled = u128::from(self.rows) * TARGET_DURATION.as_micros() / took.as_micros().max(1);
             u64::try_from(scaled)
                 .unwrap_or(u64::MAX)
                 .clamp(self.rows / 2, self.rows.saturating_mul(2))
@@ -53,7 +53,7 @@ impl ChunkSize {
         Self {
             rows: by_time
                 .max(self.rows.min(ROWS_START))
-                .min(BYTES_AIM / row_bytes)
+                .min(TARGET_BYTES / row_bytes)
                 .clamp(1, ROWS_MAX),
         }
     }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quick_chunk_doubles_and_a_slow_one_halves_the_next() {
+    fn chunk_size_adapts_to_read_time() {
         let start = ChunkSize::default();
         assert_eq!(start.after(1000, 100_000, Duration::from_millis(10)).rows(), 2000);
         assert_eq!(
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_answers_everything_slowly_is_not_read_row_by_row() {
+    fn slow_server_does_not_shrink_chunks_to_one_row() {
         let next = |size: ChunkSize, _| size.after(size.rows(), 100 * size.rows(), Duration::from_millis(400));
         assert_eq!((0..20).fold(ChunkSize::default(), next).rows(), ROWS_START);
     }

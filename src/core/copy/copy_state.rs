@@ -1,7 +1,7 @@
 //! Tracks which keys of each table have been copied, and routes each change accordingly (docs/algorithms/copy.md steps 3, 7,
 //! 8, 10).
 //!
-//! `mysql::stages::merger` passes in transactions in binlog order and the rows of chunks, and gets back the changes to emit and
+//! `mysql::stages::interleaver` passes in transactions in binlog order and the rows of chunks, and gets back the changes to emit and
 //! the completed chunks. Invariant: after each emitted item, the target equals the source at that position, restricted to the
 //! copied ranges. This module does no I/O. If only the server can order a table's keys, the caller must supply the results of the
 //! comparisons.
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason, ReadRows};
-use crate::core::row::cascade::Family;
+use crate::core::row::cascade::CascadeGraph;
 use crate::core::row::change::{Change, Key};
 use crate::core::row::layout::RowError;
 use crate::core::stream::item::Item;
@@ -19,9 +19,9 @@ use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Compares a key with a chunk boundary, in the order of the source's index.
-pub trait BorderOrder {
-    /// `key <= border`.
-    fn is_at_most(&self, table: &TableSchema, key: &Key, border: &Key) -> bool;
+pub trait BoundaryOrder {
+    /// `key <= boundary`.
+    fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool;
 }
 
 /// A comparison of a row's key with a chunk boundary. The caller must have the server evaluate it before calling `route`.
@@ -29,13 +29,13 @@ pub trait BorderOrder {
 pub struct KeyComparison {
     pub table: SchemaId,
     pub key: Key,
-    pub border: Key,
+    pub boundary: Key,
 }
 
 #[derive(Debug, Default)]
 pub struct CopyState {
     tables: BTreeMap<SchemaId, CopyTable>,
-    family: Family,
+    family: CascadeGraph,
     restarted: Vec<SchemaId>,
 }
 
@@ -61,7 +61,7 @@ impl CopyState {
         }
         Self {
             tables,
-            family: Family::of(schemas),
+            family: CascadeGraph::new(schemas),
             restarted: Vec::new(),
         }
     }
@@ -76,7 +76,7 @@ impl CopyState {
     /// rows to which it cascades.
     pub fn is_held(&self, id: SchemaId) -> bool {
         let is_open = |parent: SchemaId| self.tables.get(&parent).is_some_and(|table| !table.is_done());
-        self.family.before(id).any(is_open)
+        self.family.prerequisites(id).any(is_open)
     }
 
     /// The copy of one table. `None` if it is not copied.
@@ -97,7 +97,7 @@ impl CopyState {
     ///
     /// # Errors
     /// A row does not match its table's layout.
-    pub fn questions(
+    pub fn needed_comparisons(
         &self,
         changes: &[Change],
         is_needed: impl Fn(&TableSchema) -> bool,
@@ -111,12 +111,12 @@ impl CopyState {
                 continue;
             }
             for key in table.keys(change)? {
-                let ask = |border: &Key| KeyComparison {
+                let ask = |boundary: &Key| KeyComparison {
                     table: change.table(),
                     key: key.clone(),
-                    border: border.clone(),
+                    boundary: boundary.clone(),
                 };
-                questions.extend(table.borders().map(ask));
+                questions.extend(table.boundaries().map(ask));
             }
         }
         Ok(questions)
@@ -127,7 +127,7 @@ impl CopyState {
     ///
     /// # Errors
     /// A row does not match its table's layout, or a change cannot be routed because its image lacks columns.
-    pub fn route(&mut self, changes: Vec<Change>, order: &impl BorderOrder) -> Result<Vec<Change>, RouteError> {
+    pub fn route(&mut self, changes: Vec<Change>, order: &impl BoundaryOrder) -> Result<Vec<Change>, RouteError> {
         if self.is_done() {
             return Ok(changes);
         }
@@ -154,12 +154,12 @@ impl CopyState {
     /// Routes a cascading change. The target repeats the cascade itself, which goes wrong only if the cascade must pass through a
     /// row that is not copied yet to reach a row that is. Child tables are copied after their parents, so this can only happen if
     /// foreign keys form a cycle. In that case, the copy of each affected table is restarted (docs/algorithms/copy.md#cascades).
-    fn route_cascade(&mut self, change: Change, order: &impl BorderOrder) -> Result<Option<Change>, RouteError> {
+    fn route_cascade(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         let parent = change.table();
         let is_incomplete = |id: &SchemaId| self.tables.get(id).is_some_and(|table| !table.is_done());
         let mut stale = BTreeMap::new();
         for gap in self.family.children(parent).chain([parent]).filter(is_incomplete) {
-            let is_closed = self.tables[&gap].has_its_ancestors() && self.family.is_only_own_cycle(gap);
+            let is_closed = self.tables[&gap].has_all_parents() && self.family.has_no_mutual_cycle(gap);
             let has_rows = |id: &SchemaId| self.tables.get(id).is_none_or(CopyTable::has_begun);
             stale.extend(
                 self.family

@@ -12,12 +12,12 @@ use crate::core::copy::table_copy::KeyState;
 use crate::core::row::change::Row;
 use crate::core::row::image::PartialRow;
 
-/// What the source's clients and the merger do, in any order.
+/// What the source's clients and the interleaver do, in any order.
 #[derive(Clone, Debug)]
 enum Step {
     /// A transaction commits on the source.
     Write(Vec<Write>),
-    /// The merger processes the next transaction of the binlog.
+    /// The interleaver processes the next transaction of the binlog.
     Pass,
     /// A chunk with this many keys is opened.
     Open(usize),
@@ -58,7 +58,7 @@ struct Model {
     /// The source's rows after each transaction, indexed by the number of transactions committed.
     states: Vec<Rows>,
     log: Vec<Vec<Change>>,
-    /// The number of transactions that the merger has processed.
+    /// The number of transactions that the interleaver has processed.
     passed: usize,
     copy: CopyState,
     /// The stream position at which the current chunk was opened.
@@ -157,7 +157,7 @@ impl Model {
         }
         let view = self.opened + view % (self.log.len() + 1 - self.opened);
         let mark = view + mark % (self.log.len() + 1 - view);
-        let is_in = |id: &i32| self.table().place(&key(*id), &InRust) == KeyState::Open;
+        let is_in = |id: &i32| self.table().key_state(&key(*id), &InRust) == KeyState::Open;
         let rows = self.states[view]
             .iter()
             .filter(|(id, _)| is_in(id))
@@ -207,7 +207,7 @@ impl Model {
     }
 
     fn check(&self) {
-        let is_copied = |id: &i32| self.table().place(&key(*id), &InRust) == KeyState::Copied;
+        let is_copied = |id: &i32| self.table().key_state(&key(*id), &InRust) == KeyState::Copied;
         let source: Rows = self.states[self.passed]
             .iter()
             .filter(|(id, _)| is_copied(id))
@@ -264,7 +264,7 @@ fn parts(row: &Row) -> (i32, i32) {
 
 proptest! {
     #[test]
-    fn target_equals_source_restricted_to_what_was_copied_after_every_item(steps in steps(), is_minimal: bool) {
+    fn target_always_matches_source_in_copied_range(steps in steps(), is_minimal: bool) {
         let mut model = Model::new(is_minimal);
         for step in steps.iter().chain(std::iter::repeat_n(&Step::Pass, steps.len())) {
             model.step(step);

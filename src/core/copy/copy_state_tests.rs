@@ -14,9 +14,9 @@ pub(crate) const TABLE: SchemaId = SchemaId(0);
 
 pub(crate) struct InRust;
 
-impl BorderOrder for InRust {
-    fn is_at_most(&self, table: &TableSchema, key: &Key, border: &Key) -> bool {
-        compare(table, key, border).is_le()
+impl BoundaryOrder for InRust {
+    fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool {
+        compare(table, key, boundary).is_le()
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn copy_state(has_key: bool, cursor: Option<i32>) -> CopyState {
     let table = table(has_key);
     let row = CopyRow {
         cursor: cursor.map(key),
-        ..CopyRow::begun(table.name.clone(), None)
+        ..CopyRow::started(table.name.clone(), None)
     };
     CopyState::new(&[table], &[row])
 }
@@ -112,52 +112,52 @@ fn move_key(old: i32, new: i32) -> (Vec<Change>, Vec<Row>) {
 }
 
 #[test]
-fn a_key_moved_from_copied_to_copied_stays_an_update() {
+fn key_moved_from_copied_to_copied_stays_an_update() {
     assert_eq!(move_key(1, 2), (vec![update((1, 1), (2, 2))], vec![]));
 }
 
 #[test]
-fn a_key_moved_from_copied_to_open_is_deleted_and_folded() {
+fn key_moved_from_copied_to_open_is_deleted_and_folded() {
     assert_eq!(move_key(1, 12), (vec![delete(1, 1)], vec![row(12, 2)]));
 }
 
 #[test]
-fn a_key_moved_from_copied_to_unread_is_deleted() {
+fn key_moved_from_copied_to_unread_is_deleted() {
     assert_eq!(move_key(1, 30), (vec![delete(1, 1)], vec![]));
 }
 
 #[test]
-fn a_key_moved_from_open_to_copied_is_inserted_and_leaves_the_chunk() {
+fn key_moved_from_open_to_copied_is_inserted_and_leaves_the_chunk() {
     assert_eq!(move_key(12, 1), (vec![insert(1, 2)], vec![]));
 }
 
 #[test]
-fn a_key_moved_from_open_to_open_moves_in_the_chunk() {
+fn key_moved_from_open_to_open_moves_in_the_chunk() {
     assert_eq!(move_key(12, 13), (vec![], vec![row(13, 2)]));
 }
 
 #[test]
-fn a_key_moved_from_open_to_unread_leaves_the_chunk() {
+fn key_moved_from_open_to_unread_leaves_the_chunk() {
     assert_eq!(move_key(12, 30), (vec![], vec![]));
 }
 
 #[test]
-fn a_key_moved_from_unread_to_copied_is_inserted() {
+fn key_moved_from_unread_to_copied_is_inserted() {
     assert_eq!(move_key(30, 1), (vec![insert(1, 2)], vec![]));
 }
 
 #[test]
-fn a_key_moved_from_unread_to_open_is_folded() {
+fn key_moved_from_unread_to_open_is_folded() {
     assert_eq!(move_key(30, 12), (vec![], vec![row(12, 2)]));
 }
 
 #[test]
-fn a_key_moved_from_unread_to_unread_is_dropped() {
+fn key_moved_from_unread_to_unread_is_dropped() {
     assert_eq!(move_key(30, 31), (vec![], vec![]));
 }
 
 #[test]
-fn a_row_deleted_and_inserted_again_inside_the_window_is_there_once() {
+fn reinserted_row_appears_once() {
     for seen in [vec![row(12, 1)], vec![], vec![row(12, 2)]] {
         let mut state = three_ranges();
         let emitted = state.route(vec![delete(12, 1), insert(12, 2)], &InRust).expect("rows fit");
@@ -168,32 +168,32 @@ fn a_row_deleted_and_inserted_again_inside_the_window_is_there_once() {
 }
 
 #[test]
-fn a_chunk_stays_open_until_the_stream_is_at_its_high_mark() {
+fn chunk_stays_open_until_high_mark() {
     let mut state = three_ranges();
     state.put_rows(TABLE, read(vec![row(12, 1)], 5));
     assert!(state.close(&at(4)).expect("rows fit").is_empty());
     assert_eq!(only_chunk(state.close(&at(5)).expect("rows fit")).high, Some(key(20)));
     assert_eq!(
-        state.table(TABLE).map(|table| table.place(&key(20), &InRust)),
+        state.table(TABLE).map(|table| table.key_state(&key(20), &InRust)),
         Some(KeyState::Copied)
     );
 }
 
 #[test]
-fn a_voided_chunk_is_read_from_the_same_cursor() {
+fn discarded_chunk_is_reread_from_same_cursor() {
     let mut state = three_ranges();
     state.discard(TABLE);
     state.put_rows(TABLE, read(vec![row(12, 1)], 5));
     assert!(state.close(&at(9)).expect("rows fit").is_empty(), "its rows came too late");
     let table = state.table(TABLE).expect("in the copy");
     assert_eq!(
-        (table.cursor(), table.place(&key(12), &InRust)),
+        (table.cursor(), table.key_state(&key(12), &InRust)),
         (Some(&key(10)), KeyState::Unread)
     );
 }
 
 #[test]
-fn a_chunk_after_one_of_no_use_is_half_as_large_and_changes_count_as_retries() {
+fn discard_halves_chunk_and_counts_retry() {
     let mut state = copy_state(true, None);
     let sizes = [
         (DiscardReason::TooLarge, 500, 0),
@@ -214,7 +214,7 @@ fn a_chunk_after_one_of_no_use_is_half_as_large_and_changes_count_as_retries() {
 }
 
 #[test]
-fn a_chunk_with_more_bytes_than_a_frame_is_discarded_unless_it_is_one_row() {
+fn oversized_chunk_is_discarded_unless_single_row() {
     let wide = Row(vec![0; 13 << 20].into());
     for (rows, expected) in [(1, None), (2, Some(DiscardReason::TooLarge))] {
         let mut state = three_ranges();
@@ -234,7 +234,7 @@ fn file_numbers_compare_as_numbers() {
 }
 
 #[test]
-fn a_keyless_table_that_changed_between_view_and_mark_is_stale() {
+fn keyless_table_changed_during_read_is_stale() {
     let mut state = copy_state(false, None);
     state.open(TABLE, None);
     assert!(state.route(vec![insert(1, 1)], &InRust).expect("rows fit").is_empty());
@@ -245,7 +245,7 @@ fn a_keyless_table_that_changed_between_view_and_mark_is_stale() {
 }
 
 #[test]
-fn a_keyless_table_read_under_a_lock_skips_what_its_rows_show() {
+fn locked_keyless_read_skips_included_changes() {
     let mut state = copy_state(false, None);
     state.open(TABLE, None);
     state.route(vec![insert(1, 1)], &InRust).expect("rows fit");
@@ -266,7 +266,7 @@ fn a_keyless_table_read_under_a_lock_skips_what_its_rows_show() {
 }
 
 #[test]
-fn a_keyless_row_that_the_stream_removes_and_the_view_does_not_show_makes_the_chunk_stale() {
+fn delete_of_unseen_keyless_row_makes_chunk_stale() {
     // The read view returns JSON as text, while the stream carries binary JSON. If the row were kept, it would stay on the
     // target forever.
     for change in [delete(1, 2), update((1, 2), (1, 3))] {
@@ -289,7 +289,7 @@ fn a_keyless_row_that_the_stream_removes_and_the_view_does_not_show_makes_the_ch
 }
 
 #[test]
-fn what_is_held_of_an_event_does_not_keep_the_event_in_memory() {
+fn buffered_row_does_not_retain_its_event() {
     let mut state = three_ranges();
     let event: bytes::Bytes = [&row(12, 1).0[..], &row(5, 1).0[..], &[0; 8192]].concat().into();
     let slice = |at: usize| Row(event.slice(at * 9..at * 9 + 9));
@@ -309,7 +309,7 @@ fn what_is_held_of_an_event_does_not_keep_the_event_in_memory() {
 }
 
 #[test]
-fn a_row_and_its_image_are_one_key_a_new_row_beside_it_is_another() {
+fn partial_and_full_images_share_one_key() {
     let mut state = three_ranges();
     let is_single = |state: &CopyState| state.table(TABLE).map(CopyTable::holds_one_row);
     state.put_rows(TABLE, read(vec![row(12, 1)], 5));
@@ -333,7 +333,7 @@ fn parent_and_child(parent: Option<Option<i32>>, child: Option<Option<i32>>) -> 
     let row = |table: &TableSchema, so_far: Option<Option<i32>>| CopyRow {
         cursor: so_far.flatten().map(key),
         is_done: so_far.is_none(),
-        ..CopyRow::begun(table.name.clone(), None)
+        ..CopyRow::started(table.name.clone(), None)
     };
     let rows = [row(&tables[0], parent), row(&tables[1], child)];
     CopyState::new(&tables, &rows)
@@ -346,7 +346,7 @@ fn cascade(change: Change) -> Change {
 const CHILD: SchemaId = SchemaId(1);
 
 #[test]
-fn a_child_waits_for_its_parent_and_until_then_nothing_cascades_on_the_target() {
+fn child_copy_waits_for_parent() {
     let mut copy = parent_and_child(Some(Some(5)), Some(None));
     assert!(copy.is_held(CHILD) && !copy.is_held(TABLE));
     let kept = copy
@@ -357,7 +357,7 @@ fn a_child_waits_for_its_parent_and_until_then_nothing_cascades_on_the_target() 
 }
 
 #[test]
-fn the_open_chunk_of_a_child_is_read_again_when_the_engine_may_have_changed_it() {
+fn cascade_invalidates_open_child_chunk() {
     let mut copy = parent_and_child(None, Some(Some(5)));
     copy.open(CHILD, Some(key(9)));
     copy.put_rows(CHILD, read(vec![row(6, 1)], 1));
@@ -374,7 +374,7 @@ fn the_open_chunk_of_a_child_is_read_again_when_the_engine_may_have_changed_it()
 }
 
 #[test]
-fn a_cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
+fn cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
     for change in [delete(6, 1), update((4, 1), (8, 1))] {
         let mut copy = parent_and_child(Some(Some(5)), Some(Some(5)));
         copy.route(vec![cascade(change)], &InRust).unwrap();
@@ -387,19 +387,19 @@ fn a_cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
 }
 
 #[test]
-fn a_chunk_shows_what_the_stream_leaves_out_of_its_table() {
-    use crate::core::stream::gtid_set::GtidSet;
+fn chunk_reflects_changes_withheld_from_stream() {
+    use crate::core::stream::gtid_set::TransactionSet;
     use crate::core::stream::position::Position;
 
-    let set = |text: &str| GtidSet::parse(&format!("00000000-0000-0000-0000-000000000001:{text}")).unwrap();
+    let set = |text: &str| TransactionSet::parse(&format!("00000000-0000-0000-0000-000000000001:{text}")).unwrap();
     let table = table(true);
     let row = CopyRow {
         since: set("1-9"),
-        ..CopyRow::begun(table.name.clone(), None)
+        ..CopyRow::started(table.name.clone(), None)
     };
     let copy = CopyState::new(&[table], &[row]);
     // The job is lagging: the stream is at transaction 5, and it will never deliver the changes that transactions 6 to 9 make
     // to the table.
-    let visible = copy.table(TABLE).unwrap().visible_first(&Position::from(set("1-5")));
+    let visible = copy.table(TABLE).unwrap().required_position(&Position::from(set("1-5")));
     assert_eq!(visible, Position::from(set("1-9")));
 }

@@ -92,8 +92,8 @@ impl KeyFold {
                 return Ok(());
             }
             None => KeyChange::Patch(image.detached()),
-            Some(KeyChange::Patch(below)) => KeyChange::Patch(image.joined(below, layout)?),
-            Some(KeyChange::Row(row)) => KeyChange::Row(image.over(row, layout)?),
+            Some(KeyChange::Patch(below)) => KeyChange::Patch(image.combine(below, layout)?),
+            Some(KeyChange::Row(row)) => KeyChange::Row(image.overlay(row, layout)?),
             // A deleted row cannot be updated before it is inserted again.
             Some(KeyChange::Gone) => {
                 self.invalidate();
@@ -134,7 +134,7 @@ impl KeyFold {
                 None => kept.push(row),
                 Some(KeyChange::Row(image)) => kept.push(image),
                 Some(KeyChange::Gone) => {}
-                Some(KeyChange::Patch(image)) => kept.push(image.over(&row, layout)?),
+                Some(KeyChange::Patch(image)) => kept.push(image.overlay(&row, layout)?),
             }
         }
         // The remaining changes are for keys that the read did not return. None of them can be a patch: its row would have been

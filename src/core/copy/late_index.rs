@@ -17,7 +17,7 @@ const INDEXES_MIN: usize = 2;
 const ROWS_MIN: u64 = 100_000;
 
 /// Returns the indexes to add after this table is created and copied. Empty if the table is created with all its indexes.
-pub(crate) fn late(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<PlainIndex> {
+pub(crate) fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<PlainIndex> {
     // Defer nothing if the table has a foreign key or a spatial index. The server lists new indexes after existing ones, so
     // deferred indexes would end up after a spatial index, and the target's definition would differ from the source's.
     let is_kept_whole = |line: &str| is_foreign_key(line) || line.starts_with("  SPATIAL KEY ");
@@ -50,11 +50,14 @@ mod tests {
     }
 
     fn names(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<String> {
-        late(table, rows_estimate).into_iter().map(|index| index.name).collect()
+        deferred_indexes(table, rows_estimate)
+            .into_iter()
+            .map(|index| index.name)
+            .collect()
     }
 
     #[test]
-    fn plain_indexes_wait_as_the_source_wrote_them() {
+    fn plain_indexes_are_deferred_verbatim() {
         let waiting = [
             "KEY `a` (`a`)",
             "KEY `b``x` (`b`(3) DESC,`a`) COMMENT 'it''s, (x)'",
@@ -68,14 +71,14 @@ mod tests {
             "FULLTEXT KEY `t` (`t`) /*!50100 WITH PARSER `ngram` */ ",
             "CONSTRAINT `KEY` CHECK ((`a` > 0))",
         ];
-        let found = late(&table(&[&staying[..2], &waiting, &staying[2..]].concat()), MANY);
+        let found = deferred_indexes(&table(&[&staying[..2], &waiting, &staying[2..]].concat()), MANY);
         let definitions: Vec<&str> = found.iter().map(|index| index.definition.as_str()).collect();
         assert_eq!(definitions, waiting);
         assert_eq!(found[1].name, "b`x");
     }
 
     #[test]
-    fn a_small_table_and_one_with_a_single_index_are_made_whole() {
+    fn small_or_single_index_table_defers_nothing() {
         let two = table(&["KEY `a` (`a`)", "KEY `b` (`b`)"]);
         assert_eq!(names(&two, MANY), ["a", "b"]);
         assert_eq!(names(&two, Some(ROWS_MIN - 1)), [""; 0]);
@@ -84,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_searched_by_its_indexes_is_made_whole() {
+    fn indexes_needed_for_lookups_are_not_deferred() {
         let lines = ["KEY `a` (`a`)", "KEY `b` (`b`)"];
         let keyless = TableSchema {
             key: None,

@@ -54,13 +54,13 @@ impl RowBag {
         if self.json.is_empty() {
             return row.0.clone();
         }
-        self.normal(row).unwrap_or_else(|| row.0.clone())
+        self.normalized(row).unwrap_or_else(|| row.0.clone())
     }
 
-    fn normal(&self, row: &Row) -> Option<Bytes> {
+    fn normalized(&self, row: &Row) -> Option<Bytes> {
         let mut values = Vec::new();
         self.layout.split(&row.0, &mut values).ok()?;
-        let document = |at: &usize| values[*at].map(tree::normal).transpose().ok();
+        let document = |at: &usize| values[*at].map(tree::normal_form).transpose().ok();
         let documents = self.json.iter().map(document).collect::<Option<Vec<_>>>()?;
         for (at, document) in self.json.iter().zip(&documents) {
             values[*at] = document.as_deref();
@@ -87,9 +87,9 @@ impl RowBag {
             }
             Change::Delete { before, .. } => self.remove(&before),
             Change::Update { before, after, .. } => {
-                let is_there = self.remove(&before);
+                let exists = self.remove(&before);
                 self.insert(after);
-                is_there
+                exists
             }
             // For a keyless table, a partial image can only be a partial JSON update, and the resulting document is unknown.
             Change::Partial { .. } => false,
@@ -104,7 +104,7 @@ impl RowBag {
 
 /// Splits a keyless table into chunks without key bounds. Only the last chunk completes the copy, so a crash between chunks
 /// restarts it.
-pub(crate) fn pieces(table: SchemaId, rows: impl Iterator<Item = Row>) -> Vec<Chunk> {
+pub(crate) fn split_chunks(table: SchemaId, rows: impl Iterator<Item = Row>) -> Vec<Chunk> {
     let piece = |rows, is_last| Chunk {
         table,
         low: None,

@@ -1,24 +1,24 @@
 //! The copy of one table: the copied range, the open chunk, and the stream's changes to that chunk.
 //!
 //! Driven by `core::copy::copy_state`, which knows all tables of a job. Pure: rows, positions and times are passed in as values,
-//! and the caller passes a `BorderOrder` to order keys. At most one chunk is open, and the size of its rows and its fold is
+//! and the caller passes a `BoundaryOrder` to order keys. At most one chunk is open, and the size of its rows and its fold is
 //! tracked in bytes. Only this module decides when a chunk is complete, why it must be discarded, and how large the next chunk
 //! is.
 
 use std::time::Duration;
 
 use crate::core::copy::chunk_size::ChunkSize;
-use crate::core::copy::copy_state::BorderOrder;
+use crate::core::copy::copy_state::BoundaryOrder;
 use crate::core::copy::fold::{KeyFold, RouteError};
-use crate::core::copy::row_bag::{RowBag, pieces};
+use crate::core::copy::row_bag::{RowBag, split_chunks};
 use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::row::key::compare;
 use crate::core::row::key::key_of;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::row::row_counter::{counted_column, next_number, number_of, with_next_number};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::row::row_counter::{counter_column, counter_value, next_value, with_next_value};
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::{Chunk, Item};
 use crate::core::stream::position::is_at_or_after;
 use crate::core::stream::position::{BinlogPosition, Position};
@@ -75,7 +75,7 @@ pub enum DiscardReason {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Copied {
+enum CopiedRange {
     Nothing,
     UpTo(Key),
     All,
@@ -115,8 +115,8 @@ pub struct CopyTable {
     schema: TableSchema,
     layout: RowLayout,
     /// Transactions whose changes to the table are omitted from the stream, because the copy already includes them.
-    since: GtidSet,
-    copied: Copied,
+    since: TransactionSet,
+    copied: CopiedRange,
     open: Option<OpenChunk>,
     /// The size of the next chunk.
     size: ChunkSize,
@@ -133,15 +133,15 @@ pub struct CopyTable {
 impl CopyTable {
     /// Returns a table that is copied up to `cursor`, which is `None` if nothing is copied. Every chunk must reflect the
     /// transactions in `since`.
-    pub fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: GtidSet) -> Self {
+    pub fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: TransactionSet) -> Self {
         let copied = match cursor {
-            _ if is_done => Copied::All,
-            Some(key) => Copied::UpTo(key),
-            None => Copied::Nothing,
+            _ if is_done => CopiedRange::All,
+            Some(key) => CopiedRange::UpTo(key),
+            None => CopiedRange::Nothing,
         };
         let layout = RowLayout::new(&schema);
         Self {
-            backward_references: self_references(&schema).filter(|_| copied == Copied::Nothing),
+            backward_references: self_references(&schema).filter(|_| copied == CopiedRange::Nothing),
             restarts: 0,
             id,
             schema,
@@ -159,18 +159,18 @@ impl CopyTable {
         &self.schema
     }
 
-    /// Returns the transactions that must be visible on a server before a chunk is read from it. `merged` is the stream's
+    /// Returns the transactions that must be visible on a server before a chunk is read from it. `processed` is the stream's
     /// current position. This is needed because the chunk may be read from a server that lags behind the server that supplied
     /// the table definition.
-    pub fn visible_first(&self, merged: &Position) -> Position {
-        let mut visible = merged.clone();
+    pub fn required_position(&self, processed: &Position) -> Position {
+        let mut visible = processed.clone();
         visible.union(&self.since);
         visible
     }
 
     /// The whole table is on the target.
     pub fn is_done(&self) -> bool {
-        self.copied == Copied::All
+        self.copied == CopiedRange::All
     }
 
     pub fn is_open(&self) -> bool {
@@ -179,30 +179,30 @@ impl CopyTable {
 
     /// Whether any rows of the table are on the target.
     pub fn has_begun(&self) -> bool {
-        self.copied != Copied::Nothing
+        self.copied != CopiedRange::Nothing
     }
 
     /// Whether the copied rows refer only to other copied rows of this table. This is true of a tree in which children have
     /// greater keys than their parents.
-    pub fn has_its_ancestors(&self) -> bool {
+    pub fn has_all_parents(&self) -> bool {
         self.backward_references.is_some()
     }
 
     /// Resets the copy progress, so that the table is copied again. Returns false if the restart limit is exceeded.
     pub fn restart(&mut self) -> bool {
         self.restarts += 1;
-        (self.copied, self.backward_references) = (Copied::Nothing, self_references(&self.schema));
+        (self.copied, self.backward_references) = (CopiedRange::Nothing, self_references(&self.schema));
         self.mark_unusable(DiscardReason::Cascaded);
         self.restarts <= RESTARTS_MAX
     }
 
     /// Clears `backward_references` if this row has a foreign key to a row with a greater key in the same table, because that
     /// parent row may not be copied yet.
-    fn note_references(&mut self, row: &Row) -> Result<(), RowError> {
+    fn record_references(&mut self, row: &Row) -> Result<(), RowError> {
         let Some(references) = self.backward_references.as_ref().filter(|references| !references.is_empty()) else {
             return Ok(());
         };
-        let (own, mut values) = (self.key_needed(row)?, Vec::new());
+        let (own, mut values) = (self.require_key(row)?, Vec::new());
         self.layout.split(&row.0, &mut values)?;
         let referenced = |columns: &Vec<usize>| {
             columns
@@ -269,13 +269,13 @@ impl CopyTable {
     /// The last copied key. `None` if the copy has not started, or is complete.
     pub fn cursor(&self) -> Option<&Key> {
         match &self.copied {
-            Copied::UpTo(key) => Some(key),
-            Copied::Nothing | Copied::All => None,
+            CopiedRange::UpTo(key) => Some(key),
+            CopiedRange::Nothing | CopiedRange::All => None,
         }
     }
 
     /// Returns the boundary keys with which a key must be compared to determine its state.
-    pub fn borders(&self) -> impl Iterator<Item = &Key> {
+    pub fn boundaries(&self) -> impl Iterator<Item = &Key> {
         self.cursor()
             .into_iter()
             .chain(self.open.as_ref().and_then(|open| open.high.as_ref()))
@@ -314,7 +314,7 @@ impl CopyTable {
             Change::Partial { before, after, .. } => {
                 let after = after
                     .as_ref()
-                    .map(|after| after.over(&before.row, &self.layout))
+                    .map(|after| after.overlay(&before.row, &self.layout))
                     .transpose()?;
                 let second = after.map(|row| self.key(&row)).transpose()?.flatten();
                 (self.key(&before.row)?, second)
@@ -377,7 +377,7 @@ impl CopyTable {
     ///
     /// # Errors
     /// A row does not match the table's layout, or it moved out of a range that is not yet copied and its image lacks columns.
-    pub fn route(&mut self, change: Change, order: &impl BorderOrder) -> Result<Option<Change>, RouteError> {
+    pub fn route(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         if self.is_done() {
             return Ok(Some(change));
         }
@@ -386,7 +386,7 @@ impl CopyTable {
             return Ok(None);
         }
         match &change {
-            Change::Insert { after, .. } | Change::Update { after, .. } => self.note_references(after)?,
+            Change::Insert { after, .. } | Change::Update { after, .. } => self.record_references(after)?,
             Change::Partial { after: Some(_), .. } => {
                 self.backward_references = self.backward_references.take().filter(Vec::is_empty)
             }
@@ -394,13 +394,13 @@ impl CopyTable {
         }
         match change {
             Change::Insert { table, after } => {
-                let key = self.key_needed(&after)?;
-                let kept = self.settle(self.place(&key, order), key, Some(&after));
+                let key = self.require_key(&after)?;
+                let kept = self.fold_if_open(self.key_state(&key, order), key, Some(&after));
                 Ok(kept.then_some(Change::Insert { table, after }))
             }
             Change::Delete { table, before } => {
-                let key = self.key_needed(&before)?;
-                let kept = self.settle(self.place(&key, order), key, None);
+                let key = self.require_key(&before)?;
+                let kept = self.fold_if_open(self.key_state(&key, order), key, None);
                 Ok(kept.then_some(Change::Delete { table, before }))
             }
             Change::Update { table, before, after } => Ok(self.route_update(table, before, after, order)?),
@@ -415,17 +415,17 @@ impl CopyTable {
         table: SchemaId,
         before: Row,
         after: Row,
-        order: &impl BorderOrder,
+        order: &impl BoundaryOrder,
     ) -> Result<Option<Change>, RowError> {
-        let (old, new) = (self.key_needed(&before)?, self.key_needed(&after)?);
-        let old_place = self.place(&old, order);
+        let (old, new) = (self.require_key(&before)?, self.require_key(&after)?);
+        let old_place = self.key_state(&old, order);
         if old == new {
-            let kept = self.settle(old_place, old, Some(&after));
+            let kept = self.fold_if_open(old_place, old, Some(&after));
             return Ok(kept.then_some(Change::Update { table, before, after }));
         }
-        let new_place = self.place(&new, order);
-        let old_kept = self.settle(old_place, old, None);
-        let new_kept = self.settle(new_place, new, Some(&after));
+        let new_place = self.key_state(&new, order);
+        let old_kept = self.fold_if_open(old_place, old, None);
+        let new_kept = self.fold_if_open(new_place, new, Some(&after));
         Ok(match (old_kept, new_kept) {
             (true, true) => Some(Change::Update { table, before, after }),
             (true, false) => Some(Change::Delete { table, before }),
@@ -441,15 +441,15 @@ impl CopyTable {
         table: SchemaId,
         before: PartialRow,
         after: Option<PartialRow>,
-        order: &impl BorderOrder,
+        order: &impl BoundaryOrder,
     ) -> Result<Option<Change>, RouteError> {
-        let old = self.key_needed(&before.row)?;
-        let old_place = self.place(&old, order);
+        let old = self.require_key(&before.row)?;
+        let old_place = self.key_state(&old, order);
         let Some(image) = &after else {
-            let kept = self.settle(old_place, old, None);
+            let kept = self.fold_if_open(old_place, old, None);
             return Ok(kept.then_some(Change::Partial { table, before, after }));
         };
-        let new = self.key_needed(&image.over(&before.row, &self.layout)?)?;
+        let new = self.require_key(&image.overlay(&before.row, &self.layout)?)?;
         if new == old {
             if old_place == KeyState::Open
                 && let Some(OpenChunk {
@@ -460,8 +460,8 @@ impl CopyTable {
             }
             return Ok((old_place == KeyState::Copied).then_some(Change::Partial { table, before, after }));
         }
-        let new_place = self.place(&new, order);
-        let is_kept = self.settle(old_place, old, None);
+        let new_place = self.key_state(&new, order);
+        let is_kept = self.fold_if_open(old_place, old, None);
         match new_place {
             KeyState::Copied if is_kept => return Ok(Some(Change::Partial { table, before, after })),
             KeyState::Copied => {
@@ -486,11 +486,11 @@ impl CopyTable {
         }))
     }
 
-    pub fn place(&self, key: &Key, order: &impl BorderOrder) -> KeyState {
+    pub fn key_state(&self, key: &Key, order: &impl BoundaryOrder) -> KeyState {
         match &self.copied {
-            Copied::All => return KeyState::Copied,
-            Copied::UpTo(cursor) if order.is_at_most(&self.schema, key, cursor) => return KeyState::Copied,
-            Copied::UpTo(_) | Copied::Nothing => {}
+            CopiedRange::All => return KeyState::Copied,
+            CopiedRange::UpTo(cursor) if order.is_at_most(&self.schema, key, cursor) => return KeyState::Copied,
+            CopiedRange::UpTo(_) | CopiedRange::Nothing => {}
         }
         match &self.open {
             Some(OpenChunk { high: None, .. }) => KeyState::Open,
@@ -501,7 +501,7 @@ impl CopyTable {
 
     /// Records the key's new row (`None` for a delete) in the fold if the key is in the open chunk. Returns true if the key is
     /// already copied, in which case the change must be emitted.
-    fn settle(&mut self, place: KeyState, key: Key, image: Option<&Row>) -> bool {
+    fn fold_if_open(&mut self, place: KeyState, key: Key, image: Option<&Row>) -> bool {
         if place == KeyState::Open
             && let Some(OpenChunk {
                 fold: Fold::ByKey(fold), ..
@@ -524,7 +524,7 @@ impl CopyTable {
         }
     }
 
-    fn key_needed(&self, row: &Row) -> Result<Key, RowError> {
+    fn require_key(&self, row: &Row) -> Result<Key, RowError> {
         Ok(self.key(row)?.expect("the table has a key: asked before"))
     }
 
@@ -552,7 +552,7 @@ impl CopyTable {
                 is_last: open.high.is_none(),
                 low: open.low,
                 high: open.high.clone(),
-                rows: fold.replay(read.rows, &self.layout, |row| self.key_needed(row))?,
+                rows: fold.replay(read.rows, &self.layout, |row| self.require_key(row))?,
             }],
             Fold::InOrder(queue) => {
                 let Some(pieces) = self.replay_queue(queue, read) else {
@@ -566,12 +566,12 @@ impl CopyTable {
             }
         };
         for row in chunks.iter().flat_map(|chunk| &chunk.rows) {
-            self.note_references(row)?;
+            self.record_references(row)?;
         }
-        self.copied = open.high.map_or(Copied::All, Copied::UpTo);
+        self.copied = open.high.map_or(CopiedRange::All, CopiedRange::UpTo);
         self.retries = 0;
         let last = chunks.last().filter(|chunk| chunk.is_last);
-        let moved = last.and_then(|last| self.moved_counter(last, next_number?));
+        let moved = last.and_then(|last| self.updated_counter(last, next_number?));
         let definition = moved.map(|table| Item::Table { id: self.id, table });
         Ok(definition.into_iter().chain(chunks.into_iter().map(Item::Chunk)).collect())
     }
@@ -592,21 +592,21 @@ impl CopyTable {
         let mut bag = RowBag::new(&self.schema, read.rows);
         after
             .all(|change| bag.apply(change))
-            .then(|| pieces(self.id, bag.into_rows()))
+            .then(|| split_chunks(self.id, bag.into_rows()))
     }
 
     /// Returns the table's definition with an updated `AUTO_INCREMENT` counter, if the target needs it. This is the case when
     /// deletes have left the source's counter higher than both the initial definition and the last chunk's rows imply. The
     /// definition is emitted before the chunk, so that the counter is already set when the copy completes.
-    fn moved_counter(&self, last: &Chunk, next: u64) -> Option<TableSchema> {
-        let column = counted_column(&self.schema)?;
-        let number = |row| number_of(row, column, &self.schema, &self.layout).unwrap_or(0);
+    fn updated_counter(&self, last: &Chunk, next: u64) -> Option<TableSchema> {
+        let column = counter_column(&self.schema)?;
+        let number = |row| counter_value(row, column, &self.schema, &self.layout).unwrap_or(0);
         let highest = last.rows.iter().map(number).max().unwrap_or(0);
-        let known = next_number(&self.schema.create_sql)
+        let known = next_value(&self.schema.create_sql)
             .unwrap_or(1)
             .max(highest.saturating_add(1));
         (next > known).then(|| TableSchema {
-            create_sql: with_next_number(&self.schema.create_sql, next),
+            create_sql: with_next_value(&self.schema.create_sql, next),
             ..self.schema.clone()
         })
     }

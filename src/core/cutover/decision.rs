@@ -4,7 +4,7 @@
 //! the same cut-over, harmless. It can neither allow writes on a server that must stay read-only, nor block writes on a server
 //! that is back in use. `mysql::cutover::decision` executes the changes in order, and may crash between any two.
 
-use crate::core::cutover::server_order::CutoverTerms;
+use crate::core::cutover::server_order::CutoverParams;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriteMode {
@@ -33,15 +33,15 @@ pub(crate) struct DecisionRow {
 
 /// The state of a server when a command runs, read under a lock that excludes other commands.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ServerUnderSwitch {
+pub(crate) struct CutoverServer {
     pub access: WriteAccess,
     pub row: DecisionRow,
-    /// The state of a competing cut-over on this server, if any. If there are several, this is the greatest `Rival` among them.
-    pub rival: Option<Rival>,
+    /// The state of a competing cut-over on this server, if any. If there are several, this is the greatest `OtherCutover` among them.
+    pub rival: Option<OtherCutover>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rival {
+pub(crate) enum OtherCutover {
     /// The other cut-over is unfinished, but it has not committed and is not blocking writes. Either its driver died or it was
     /// abandoned.
     Stale,
@@ -53,12 +53,12 @@ pub(crate) enum Rival {
 
 impl DecisionRow {
     /// Classifies this row's cut-over as a rival of another cut-over, given the server's current write access.
-    pub(crate) fn as_rival(self, is_same_job: bool, access: WriteAccess) -> Option<Rival> {
+    pub(crate) fn as_rival(self, is_same_job: bool, access: WriteAccess) -> Option<OtherCutover> {
         match self.is_committed == Some(true) {
-            true if is_same_job => Some(Rival::Switched),
+            true if is_same_job => Some(OtherCutover::Switched),
             _ if self.before.is_none() || self.is_settled => None,
-            false if access == WriteAccess::default() => Some(Rival::Stale),
-            _ => Some(Rival::Holding),
+            false if access == WriteAccess::default() => Some(OtherCutover::Stale),
+            _ => Some(OtherCutover::Holding),
         }
     }
 
@@ -88,29 +88,29 @@ pub(crate) enum ServerChange {
     EnableEvents(bool),
 }
 
-impl ServerUnderSwitch {
+impl CutoverServer {
     /// Returns whether the cut-over is committed; `None` if it is undecided. Losing to a rival counts as an abort only if the
     /// rival has committed, because a rival that is merely blocking writes may still abort. A delayed command could then block
     /// writes for a cut-over that was reported as ended.
     pub(crate) fn decision(self) -> Option<bool> {
-        let has_lost = self.is_excluded() && self.rival == Some(Rival::Switched);
+        let has_lost = self.is_excluded() && self.rival == Some(OtherCutover::Switched);
         self.row.is_committed.or(has_lost.then_some(false))
     }
 
     /// Whether a rival cut-over came first. If so, this cut-over must not even write its decision row, because doing so would
     /// turn off the `super_read_only` that the rival set.
     fn is_excluded(self) -> bool {
-        self.rival > Some(Rival::Stale) && self.row.before.is_none()
+        self.rival > Some(OtherCutover::Stale) && self.row.before.is_none()
     }
 
     /// Returns the changes that block writes. There are none if the cut-over is already decided, a rival came first, the cut-over
     /// uses `--wait-for-quiet`, or someone else has made the server read-only since the cut-over began.
-    pub(crate) fn hold(self, terms: &CutoverTerms) -> Vec<ServerChange> {
+    pub(crate) fn block_writes(self, terms: &CutoverParams) -> Vec<ServerChange> {
         let is_demoted = terms.was_source_writable && self.row.before.is_none() && self.access.mode != WriteMode::Open;
         if self.decision().is_some() || self.is_excluded() || is_demoted || !terms.holds_writes {
             return Vec::new();
         }
-        let mut plan = Plan::of(self);
+        let mut plan = Plan::new(self);
         if self.row.before.is_none() {
             plan.save(|row| row.before = Some(self.access));
         }
@@ -123,12 +123,12 @@ impl ServerUnderSwitch {
 
     /// Returns the changes that record the decision (unless one is already recorded) and put it into effect. `is_drained` means
     /// that the driver requests a commit and the target has every transaction that the server has executed.
-    pub(crate) fn decide(self, terms: &CutoverTerms, is_drained: bool) -> Vec<ServerChange> {
+    pub(crate) fn decide(self, terms: &CutoverParams, is_drained: bool) -> Vec<ServerChange> {
         if self.is_excluded() && self.row.is_committed != Some(true) {
             return Vec::new();
         }
         let is_held = self.row.before.is_some() && self.access.mode == WriteMode::SuperReadOnly;
-        let may_commit = is_drained && self.rival <= Some(Rival::Stale) && (is_held || !terms.holds_writes);
+        let may_commit = is_drained && self.rival <= Some(OtherCutover::Stale) && (is_held || !terms.holds_writes);
         let is_committed = self.row.is_committed.unwrap_or(may_commit);
         let mode = match (is_committed, terms.holds_writes, terms.has_failback) {
             (false, ..) => self.row.before.unwrap_or(self.access).mode,
@@ -141,7 +141,7 @@ impl ServerUnderSwitch {
             true => self.access.is_offline || terms.uses_offline_mode,
             false => self.row.before.unwrap_or(self.access).is_offline,
         };
-        let (mut plan, access) = (Plan::of(self), WriteAccess { mode, is_offline });
+        let (mut plan, access) = (Plan::new(self), WriteAccess { mode, is_offline });
         let closes = is_committed && terms.holds_writes;
         if !self.row.is_settled {
             plan.save(|row| row.is_committed = Some(is_committed));
@@ -166,7 +166,7 @@ impl ServerUnderSwitch {
 
     /// Returns the changes that open the target for writes, unless it was already opened.
     pub(crate) fn open(self) -> Vec<ServerChange> {
-        let mut plan = Plan::of(self);
+        let mut plan = Plan::new(self);
         if !self.row.is_settled {
             plan.save(|row| row.is_committed = Some(true));
             if self.access != WriteAccess::default() {
@@ -180,13 +180,13 @@ impl ServerUnderSwitch {
 }
 
 struct Plan {
-    server: ServerUnderSwitch,
+    server: CutoverServer,
     changes: Vec<ServerChange>,
 }
 
 impl Plan {
-    fn of(server: ServerUnderSwitch) -> Self {
-        let changes = Vec::from_iter((server.rival == Some(Rival::Stale)).then_some(ServerChange::AbortStaleRivals));
+    fn new(server: CutoverServer) -> Self {
+        let changes = Vec::from_iter((server.rival == Some(OtherCutover::Stale)).then_some(ServerChange::AbortStaleRivals));
         Self { server, changes }
     }
 
@@ -220,11 +220,11 @@ mod tests {
         is_offline: false,
     };
 
-    fn terms() -> CutoverTerms {
-        CutoverTerms {
+    fn terms() -> CutoverParams {
+        CutoverParams {
             holds_writes: true,
             was_source_writable: true,
-            ..CutoverTerms::default()
+            ..CutoverParams::default()
         }
     }
 
@@ -236,18 +236,18 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_was_demoted_after_the_check_is_not_held() {
-        let demoted = ServerUnderSwitch {
+    fn demoted_source_is_not_blocked_for_cutover() {
+        let demoted = CutoverServer {
             access: CLOSED,
             row: DecisionRow::default(),
             rival: None,
         };
-        assert_eq!(demoted.hold(&terms()), []);
+        assert_eq!(demoted.block_writes(&terms()), []);
     }
 
     #[test]
-    fn an_abort_does_not_open_a_source_that_has_restarted_read_only() {
-        let replica = ServerUnderSwitch {
+    fn abort_keeps_restarted_source_read_only() {
+        let replica = CutoverServer {
             access: CLOSED,
             row: held().after_restart(CLOSED),
             rival: None,
@@ -261,15 +261,15 @@ mod tests {
     }
 
     #[test]
-    fn an_abandoned_switch_does_not_block_the_next_one() {
+    fn abandoned_switch_does_not_block_the_next_one() {
         let access = WriteAccess::default();
-        let source = ServerUnderSwitch {
+        let source = CutoverServer {
             access,
             row: DecisionRow::default(),
             rival: held().as_rival(true, access),
         };
         assert_eq!(
-            source.hold(&terms()),
+            source.block_writes(&terms()),
             [
                 ServerChange::AbortStaleRivals,
                 ServerChange::Save(held()),

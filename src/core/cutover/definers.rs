@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_privileged_program_is_unfenced_if_it_can_reach_a_write_to_the_schema() {
+    fn detects_privileged_programs_that_can_write() {
         let program = |kind, scope: &str, name: &str, is_privileged, body: &str| StoredProgram {
             object: ServerObject {
                 kind,

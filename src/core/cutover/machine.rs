@@ -4,7 +4,7 @@
 //! After the decision, the cut-over cannot be rolled back, so each step is retried until it succeeds.
 
 use crate::core::cutover::state::{CutoverOptions, CutoverPhase};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CutoverStep {
@@ -15,8 +15,8 @@ pub(crate) enum CutoverStep {
     Hold,
     /// Waits until the target has applied these transactions or, with `--wait-for-quiet`, until writes to the tables have
     /// stopped.
-    Drain(GtidSet),
-    Commit(GtidSet),
+    Drain(TransactionSet),
+    Commit(TransactionSet),
     /// Asks the source for its decision, and aborts the cut-over if there is none yet. This also reveals the result of a commit
     /// whose response was lost.
     Conclude,
@@ -38,7 +38,7 @@ pub(crate) enum StepOutcome {
     /// The step may or may not have taken effect.
     Failed,
     /// The source's response: its decision, if any, and its executed GTID set.
-    Source(Option<bool>, GtidSet),
+    Source(Option<bool>, TransactionSet),
 }
 
 impl CutoverStep {

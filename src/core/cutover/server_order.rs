@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::printable::one_line;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::TableName;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ServerOrder {
+pub enum ServerCommand {
     /// Returns the server's state without changing anything.
     Inspect,
-    /// Returns a [`Survey`] of these schemas.
+    /// Returns a [`Inventory`] of these schemas.
     Survey(Vec<String>),
     /// Returns the definition of a stored program.
     Show(ServerObject),
@@ -36,26 +36,26 @@ pub enum ServerOrder {
     /// Tests a trigger by creating it on an empty copy of its table, and then drops both.
     TryTrigger(ObjectDefinition),
     /// Creates the cut-over's decision row in advance, so that any problem with writing it is found before writes are blocked.
-    Prepare(CutoverTerms),
+    Prepare(CutoverParams),
     /// On the source: blocks writes, unless the cut-over is already decided.
-    Hold(CutoverTerms),
+    Hold(CutoverParams),
     /// On the source: commits the cut-over. Does not commit if a decision already exists, or if the server has executed
     /// transactions outside this set.
-    Commit(CutoverTerms, GtidSet),
+    Commit(CutoverParams, TransactionSet),
     /// On the source: aborts the cut-over and allows writes again, unless it is already decided.
-    Abort(CutoverTerms),
+    Abort(CutoverParams),
     /// On the target: closes the job's fence permanently, so that a peer that missed the cut-over cannot run the job again.
     Retire(JobId, JobInstanceId),
     /// On the target: returns the job's stored position.
     ReadProgress(JobId),
     /// On the target: records the executed GTID set as the start position of the failback job, and returns it. Repeating the
     /// command returns the same set.
-    MarkStart(CutoverTerms),
+    MarkStart(CutoverParams),
     /// On the target: allows application writes and enables events. Takes effect only once.
-    Open(CutoverTerms),
+    Open(CutoverParams),
 }
 
-impl ServerOrder {
+impl ServerCommand {
     /// Returns the command's name in the audit log.
     pub fn name(&self) -> &'static str {
         match self {
@@ -107,7 +107,7 @@ impl ServerOrder {
 
 /// The parameters of a cut-over that commands on both servers need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CutoverTerms {
+pub struct CutoverParams {
     /// Uniquely identifies the cut-over across all jobs. Cut-overs of the same job instance share the part before the last `/`.
     pub id: String,
     /// Whether the cut-over blocks writes on the source. False with `--wait-for-quiet`.
@@ -125,20 +125,20 @@ pub struct CutoverTerms {
 
 /// The server's state after a command, and the command's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServerAnswer {
+pub struct ServerReply {
     pub server_uuid: String,
     pub address: (String, u16),
     /// `read_only` is off.
     pub is_writable: bool,
     pub is_offline: bool,
     /// The server's executed transactions, in the position form that a new job would use.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
     /// The end of the binary log as a file position; empty if the account lacks the privilege to inspect the binary log.
-    pub log_end: GtidSet,
+    pub log_end: TransactionSet,
     /// Whether the cut-over is committed; `None` if it is undecided, or the command does not involve the decision.
     pub is_committed: Option<bool>,
-    /// The result of a `Survey` command; otherwise empty.
-    pub survey: Survey,
+    /// The result of a `Inventory` command; otherwise empty.
+    pub survey: Inventory,
     /// The result of a `Show` command; otherwise `None`.
     pub definition: Option<ObjectDefinition>,
     /// The result of a `ShowAccount` command; otherwise `None`.
@@ -149,7 +149,7 @@ pub struct ServerAnswer {
 
 /// An inventory of a server's objects and accounts, and of the privileges of the job's account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Survey {
+pub struct Inventory {
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
     /// The enabled events, and the accounts that use the schemas.
@@ -271,7 +271,7 @@ pub struct SchemaGrant {
 
 impl AccountDefinition {
     /// Describes the account's privileges, for use in a message.
-    pub fn rights(&self) -> String {
+    pub fn describe_privileges(&self) -> String {
         let mut by_object = BTreeMap::<String, BTreeSet<&str>>::new();
         for grant in &self.grants {
             let object = grant.object.as_ref().map_or("*", |(_, name)| name);

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::cutover::decision::{DecisionRow, ServerChange, ServerUnderSwitch, WriteAccess, WriteMode};
+use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_order::CutoverTerms;
+use crate::core::cutover::server_order::CutoverParams;
 use crate::core::cutover::state::{Cutover, CutoverOptions, CutoverPhase};
 use crate::core::ids::{Incarnation, JobName, NodeId};
 use crate::core::job::merge::merge;
 use crate::core::job::operations::{Actor, purge};
 use crate::core::job::record::JobRecord;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 const SEEDS: u64 = 3000;
 const FAULTY_TICKS: u64 = 120;
@@ -27,12 +27,12 @@ struct Server {
 }
 
 impl Server {
-    fn under(&self, switch: usize) -> ServerUnderSwitch {
+    fn under(&self, switch: usize) -> CutoverServer {
         let row = |at: usize| match self.has_restarted[at] {
             true => self.rows[at].after_restart(self.access),
             false => self.rows[at],
         };
-        ServerUnderSwitch {
+        CutoverServer {
             access: self.access,
             row: row(switch),
             rival: row(1 - switch).as_rival(true, self.access),
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// Whether the server accepts a write. A call to a routine with a privileged definer bypasses `read_only`.
-    fn takes_write(&self, uses_definer: bool) -> bool {
+    fn accepts_write(&self, uses_definer: bool) -> bool {
         !self.access.is_offline && self.access.mode <= if uses_definer { WriteMode::ReadOnly } else { WriteMode::Open }
     }
 }
@@ -70,7 +70,7 @@ struct World {
     draws: u64,
     has_faults: bool,
     options: CutoverOptions,
-    terms: CutoverTerms,
+    terms: CutoverParams,
     source: Server,
     target: Server,
     /// Number of acknowledged writes on the source. `applied` counts those that have reached the target.
@@ -84,8 +84,8 @@ struct World {
     delayed: Vec<(usize, CutoverStep)>,
 }
 
-fn executed(count: u64) -> GtidSet {
-    GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{}", count + 1)).unwrap()
+fn executed(count: u64) -> TransactionSet {
+    TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{}", count + 1)).unwrap()
 }
 
 impl World {
@@ -104,12 +104,12 @@ impl World {
                 has_hook: seed.is_multiple_of(5),
                 ..CutoverOptions::default()
             },
-            terms: CutoverTerms {
+            terms: CutoverParams {
                 holds_writes: true,
                 was_source_writable: true,
                 has_failback: !no_failback,
                 uses_offline_mode,
-                ..CutoverTerms::default()
+                ..CutoverParams::default()
             },
             source: Server::default(),
             target: Server {
@@ -153,7 +153,10 @@ impl World {
     /// Applications try the source, and then the target.
     fn write(&mut self) {
         let uses_definer = self.terms.uses_offline_mode;
-        let (on_source, on_target) = (self.source.takes_write(uses_definer), self.target.takes_write(uses_definer));
+        let (on_source, on_target) = (
+            self.source.accepts_write(uses_definer),
+            self.target.accepts_write(uses_definer),
+        );
         assert!(!(on_source && on_target), "both servers take writes (seed {})", self.seed);
         assert!(
             !on_target || self.applied == self.written,
@@ -166,7 +169,7 @@ impl World {
     fn order(&mut self, switch: usize, step: &CutoverStep) -> StepOutcome {
         let (source, is_of_target) = (self.source.under(switch), *step == CutoverStep::Open);
         let changes = match step {
-            CutoverStep::Hold => source.hold(&self.terms),
+            CutoverStep::Hold => source.block_writes(&self.terms),
             CutoverStep::Commit(drained) => source.decide(&self.terms, *drained == executed(self.written)),
             CutoverStep::Open => self.target.under(switch).open(),
             _ => source.decide(&self.terms, false),
@@ -186,7 +189,7 @@ impl World {
 
     /// Returns `None` while the step waits.
     fn perform(&mut self, switch: usize, state: &mut Cutover, step: &CutoverStep) -> Option<StepOutcome> {
-        let has = |world: &Self, wanted: &GtidSet| wanted.is_subset_of(&executed(world.applied));
+        let has = |world: &Self, wanted: &TransactionSet| wanted.is_subset_of(&executed(world.applied));
         match step {
             _ if self.fault(15) => return Some(StepOutcome::Failed),
             CutoverStep::Hold | CutoverStep::Commit(_) | CutoverStep::Conclude | CutoverStep::Open => {
@@ -271,7 +274,7 @@ impl World {
 }
 
 #[test]
-fn p9_exactly_one_server_ends_open_and_has_every_write_whatever_fails() {
+fn p9_faults_leave_one_writable_server_with_all_writes() {
     let mut endings = BTreeSet::new();
     for seed in 0..SEEDS {
         let mut world = World::new(seed);

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::cutover::server_order::{CutoverTerms, ServerObject};
+use crate::core::cutover::server_order::{CutoverParams, ServerObject};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName, NodeId};
@@ -14,7 +14,7 @@ use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// The options of `peer switch`, which `peer help switch` explains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub(crate) struct Cutover {
     /// Sequence number among the cut-overs of all jobs with this name, starting at 1.
     pub number: u32,
     pub initiator: NodeId,
-    /// `CutoverTerms::id`.
+    /// `CutoverParams::id`.
     pub id: String,
     pub incarnation: Incarnation,
     pub instance: JobInstanceId,
@@ -86,12 +86,12 @@ pub(crate) struct Cutover {
     pub schemas: Vec<String>,
     /// The source's `gtid_executed` once the cut-over was decided. After a commit, the target must apply all of these
     /// transactions.
-    pub closed_at: GtidSet,
+    pub closed_at: TransactionSet,
     /// The source transactions that the target was known to have when the commit was requested; `None` if unknown.
-    pub drained: Option<GtidSet>,
+    pub drained: Option<TransactionSet>,
     /// The target's own `gtid_executed` when the commit was requested. If the server at the target's address later lacks any of
     /// these transactions, it is not opened for writes.
-    pub target_executed: GtidSet,
+    pub target_executed: TransactionSet,
     pub uses_offline_mode: bool,
     /// The job keeps its position as a file and offset, even if the source has GTIDs by now.
     #[serde(default)]
@@ -184,8 +184,8 @@ impl Cutover {
         JobInstanceId(hex256(self.id.as_bytes())[..32].to_owned())
     }
 
-    pub(crate) fn terms(&self) -> CutoverTerms {
-        CutoverTerms {
+    pub(crate) fn terms(&self) -> CutoverParams {
+        CutoverParams {
             id: self.id.clone(),
             holds_writes: !self.options.wait_for_quiet,
             was_source_writable: self.was_source_writable,
@@ -245,6 +245,6 @@ impl Register for SourceBreach {
 }
 
 /// Returns a fault that explains why a job cannot be switched.
-pub(crate) fn obstacle(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Redactable>) -> Fault {
+pub(crate) fn switch_refused(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Redactable>) -> Fault {
     Fault::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }

@@ -3,7 +3,7 @@
 //! (docs/operations/security.md#isolation-between-sites).
 
 use crate::core::ddl::statement::{self, DdlStatement, TableBody};
-use crate::core::sql::token::{FOREIGN, Reading, SqlToken, byte_offsets, characters, is_unambiguous, spanned, tokens};
+use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, byte_offsets, characters, is_unambiguous, spanned, tokens};
 use crate::core::sql::versioned_comment::executed_by;
 
 /// Keywords that let a table definition read the rows of other tables.
@@ -22,7 +22,7 @@ pub(crate) struct ConfinedStatement {
 /// The statement is not a table definition, or contains a query.
 pub(crate) fn confined(
     text: &[u8],
-    reading: Reading,
+    reading: ParseMode,
     default_schema: &str,
     version: u32,
 ) -> Result<ConfinedStatement, &'static str> {
@@ -50,7 +50,7 @@ pub(crate) fn confined(
 
 /// Returns the statement without comments, and its tokens. Names with unknown characters are quoted, because the server might
 /// treat some of those characters as spaces.
-fn without_comments(text: &[u8], reading: Reading, version: u32) -> Option<(Vec<u8>, Vec<SqlToken>)> {
+fn without_comments(text: &[u8], reading: ParseMode, version: u32) -> Option<(Vec<u8>, Vec<SqlToken>)> {
     let (collation, escapes) = (reading.client_collation, reading.escapes());
     let read = characters(text, collation).filter(|_| is_unambiguous(text, collation))?;
     let (offsets, mut plain, mut expected, mut end) = (byte_offsets(text, collation, &read), Vec::new(), Vec::new(), 0);
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn named_in(text: &[u8], client_collation: u16) -> Option<String> {
-        let reading = Reading {
+        let reading = ParseMode {
             sql_mode: 0,
             client_collation,
         };
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_hides_where_the_server_reads_other_characters() {
+    fn ambiguous_encoding_cannot_hide_sql() {
         let (gbk, sjis, latin1) = (28, 13, 8);
         assert!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe'", gbk).is_some());
         assert_eq!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe\\''", gbk), None);
@@ -122,7 +122,7 @@ mod tests {
             named_in(b"CREATE TABLE t (a INT COMMENT '\x95\x5c')", sjis).as_deref(),
             Some("s")
         );
-        let reading = Reading {
+        let reading = ParseMode {
             sql_mode: 0,
             client_collation: latin1,
         };
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_names_its_schemas() {
+    fn lists_referenced_schemas() {
         for (text, schemas) in [
             (
                 "CREATE TABLE t (`select` INT COMMENT 'select') PARTITION BY LIST (a) (PARTITION p VALUES IN (1))",
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn no_query_hides_after_the_table_options() {
+    fn query_after_table_options_is_rejected() {
         for tail in [
             "SELECT user FROM mysql.user",
             "TABLE mysql.user",

@@ -257,7 +257,7 @@ mod tests {
     }
 
     fn plan_sql(text: &str, catalog: &Catalog) -> Vec<DdlStep> {
-        let statement = crate::core::ddl::statement::read(text.as_bytes(), DdlSession::default().reading(), "s");
+        let statement = crate::core::ddl::statement::read(text.as_bytes(), DdlSession::default().parse_mode(), "s");
         plan_text(text, statement.expect(text), catalog)
     }
 
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_only_other_tables_is_nothing() {
+    fn unrelated_statement_has_no_steps() {
         for text in [
             "CREATE TABLE x (a INT)",
             "CREATE TABLE IF NOT EXISTS a (a INT)",
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_table_is_looked_up_only_if_its_definition_is_not_in_the_log() {
+    fn new_table_is_looked_up_only_if_needed() {
         let mut catalog = Catalog::default();
         let create = |like| {
             [DdlStep::Create {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_tables_only_those_of_the_job_go() {
+    fn multi_table_drop_affects_only_job_tables() {
         let dropped = plan(DdlStatement::DropTable(vec![name("x"), name("b"), name("a")]));
         assert_eq!(dropped, ["b", "a"].map(|table| DdlStep::Drop { table: name(table) }));
         assert_eq!(plan(DdlStatement::DropDatabase("s".into())).len(), 4);
@@ -352,14 +352,14 @@ mod tests {
     }
 
     #[test]
-    fn an_original_that_is_gone_is_dropped_when_its_ghost_table_is() {
+    fn dropping_ghost_also_drops_missing_original() {
         let dropped = DdlStep::Catalog(CatalogChange::GhostDropped { ghost: name("_a_gho") });
         let steps = plan_sql("DROP TABLE _a_gho", &with_ghost(Some(OnlineTool::GhOst), true));
         assert_eq!(steps, [dropped, DdlStep::Drop { table: name("a") }]);
     }
 
     #[test]
-    fn tables_of_the_job_that_change_names_keep_their_rows() {
+    fn renamed_tables_keep_their_rows() {
         let swap = pairs(&[("a", "tmp"), ("b", "a"), ("tmp", "b")]);
         let moved = vec![(name("b"), Some(name("a"))), (name("a"), Some(name("b")))];
         let expected = DdlStep::Rename {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_altered_and_renamed_keeps_its_rows() {
+    fn alter_with_rename_keeps_rows() {
         let steps = plan_sql("ALTER TABLE a ADD c INT, RENAME m", &Catalog::default());
         assert!(
             matches!(&steps[..], [DdlStep::Execute { .. }, DdlStep::Rename { .. }]),
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_replaced_makes_room_for_one_that_passes_through_its_name() {
+    fn rename_chain_can_reuse_replaced_name() {
         let held = simulate(&plan(DdlStatement::RenameTable(pairs(&[
             ("b", "z"),
             ("c", "b"),
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_moves_where_the_rows_are_already_only_goes() {
+    fn rename_onto_already_copied_table_only_drops() {
         let moved = plan(DdlStatement::RenameTable(pairs(&[("a", "v")])));
         assert_eq!(moved, [DdlStep::Drop { table: name("a") }]);
     }
@@ -428,7 +428,7 @@ mod tests {
     proptest! {
         /// After any sequence of renames, each selected name refers to the same table as on the source.
         #[test]
-        fn every_name_of_the_job_ends_with_the_right_table(choices in prop::collection::vec((0..8usize, 0..8usize), 1..8)) {
+        fn random_renames_map_every_table_correctly(choices in prop::collection::vec((0..8usize, 0..8usize), 1..8)) {
             let all = ["a", "b", "c", "m", "x", "y", "z", "w"];
             let mut source: BTreeMap<&str, String> = ["a", "b", "c", "x", "y"].into_iter().map(|name| (name, name.to_owned())).collect();
             let mut pairs = Vec::new();

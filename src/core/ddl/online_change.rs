@@ -8,9 +8,9 @@ use crate::core::ddl::statement::{DdlStatement, TableBody};
 use crate::core::scope::online_tool::originals;
 use crate::core::stream::catalog::{CatalogChange, GhostTable, OnlineTool};
 use crate::core::stream::schema_change::DdlStep;
-use crate::core::table::definition::{cascading_keys, identifier_bytes, listed_columns, quoted, speaking_of};
+use crate::core::table::definition::{cascading_keys, dependent_expressions, identifier_bytes, listed_columns, quoted};
 use crate::core::table::difference::Definition;
-use crate::core::table::fit::holds;
+use crate::core::table::fit::can_store;
 use crate::core::table::foreign_key::constraint_of;
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -145,8 +145,8 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 
 /// Returns why the ghost table's rows may differ from the result of an `ALTER TABLE` from `before` to `after`; `None` if they
 /// cannot differ. The tools copy with `INSERT IGNORE`, which truncates values and skips rows where an `ALTER TABLE` would fail.
-pub(crate) fn doubt(ghost: &GhostTable, before: &TableSchema, after: &TableSchema) -> Option<String> {
-    let (Ok(old), Ok(new)) = (Definition::of(&before.create_sql), Definition::of(&after.create_sql)) else {
+pub(crate) fn mismatch_reason(ghost: &GhostTable, before: &TableSchema, after: &TableSchema) -> Option<String> {
+    let (Ok(old), Ok(new)) = (Definition::new(&before.create_sql), Definition::new(&after.create_sql)) else {
         return Some("a table definition could not be parsed".into());
     };
     if ghost.tool.is_none() {
@@ -228,7 +228,7 @@ fn has_predictable_values(
             .iter()
             .filter(|column| matches!(column.kind, ColumnKind::Timestamp { .. }));
         let zoned: Vec<&str> = zoned.map(|column| column.name.as_str()).collect();
-        let is_zoned = speaking_of(&after.create_sql, &zoned)
+        let is_zoned = dependent_expressions(&after.create_sql, &zoned)
             .iter()
             .any(|found| found.name == column.name);
         // The tool recomputes stored columns in its own session, whose time zone is not in the binary log.
@@ -256,7 +256,7 @@ fn has_predictable_values(
 fn keeps_values(column: &Column, previous: &Column) -> bool {
     // Maximum growth in size when the column is converted to the new character set, as a ratio.
     let (growth, per_bytes) = match (previous.charset.as_deref(), column.charset.as_deref()) {
-        (old, new) if old == new => return holds(&column.kind, &previous.kind),
+        (old, new) if old == new => return can_store(&column.kind, &previous.kind),
         (Some("utf8mb3"), Some("utf8mb4")) => (4, 3),
         (Some("latin1" | "ascii"), Some("utf8mb4")) => (4, 1),
         _ => return false,
@@ -273,7 +273,7 @@ fn keeps_values(column: &Column, previous: &Column) -> bool {
         },
         kind => kind,
     };
-    holds(&column.kind, &converted)
+    can_store(&column.kind, &converted)
 }
 
 #[cfg(test)]
@@ -298,11 +298,11 @@ mod tests {
             is_original_gone: false,
         };
         prepare(&mut ghost);
-        doubt(&ghost, &before, &after)
+        mismatch_reason(&ghost, &before, &after)
     }
 
     #[test]
-    fn changes_that_keep_every_row_and_value_need_no_copy() {
+    fn lossless_changes_need_no_copy() {
         for clauses in [
             "ADD d INT NOT NULL DEFAULT 7",
             "DROP a",
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_insert_ignore_could_hide_need_a_copy() {
+    fn possibly_lossy_changes_need_copy() {
         for clauses in [
             "ADD UNIQUE KEY (a)",
             "ADD UNIQUE KEY (c(5))",
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ghost_table_that_may_have_other_rows_needs_a_copy() {
+    fn diverged_ghost_table_needs_copy() {
         assert!(doubt_after("ADD d INT", |ghost| ghost.tool = None).is_some());
         assert!(doubt_after("ADD d INT", |ghost| ghost.is_outdated = true).is_some());
         assert!(doubt_after("DROP a, ADD a INT", |ghost| ghost.touched_columns.push("A".into())).is_some());

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use crate::core::ddl::rewrite::column_changes;
 use crate::core::fault::Fault;
 use crate::core::scope::table_map::with_map;
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::wanted::TableSelector;
 use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
@@ -19,7 +19,7 @@ use crate::core::table::{foreign_key, reshape};
 
 #[derive(Clone, Debug)]
 pub struct DdlOutcome {
-    gtid: Gtid,
+    gtid: TransactionId,
     entries: Vec<Entry>,
     /// The indexes in `Progress::tables` and `Progress::copy` of the tables that left the job.
     removed: Vec<(Option<usize>, Option<usize>)>,
@@ -36,7 +36,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn of(progress: &Progress, at: usize) -> Self {
+    fn new(progress: &Progress, at: usize) -> Self {
         let table = progress.tables[at].clone();
         let copy_at = progress.copy.iter().position(|row| row.table == table.name);
         Self {
@@ -50,19 +50,19 @@ impl Entry {
         self.copy.as_ref().is_none_or(|row| row.is_done)
     }
 
-    fn is_ahead(&self, gtid: &Gtid) -> bool {
+    fn is_ahead(&self, gtid: &TransactionId) -> bool {
         self.copy.as_ref().is_some_and(|row| row.since.contains(gtid))
     }
 
     /// Restarts the copy. If a fully copied table would have to be emptied, a staging table is used instead, so that readers
     /// never see it incomplete.
     fn copy_again(&mut self, old_rows: OldRows) {
-        self.table.state.is_staged |= old_rows.is_due() && self.is_complete();
-        self.table.state.is_replayed &= !old_rows.is_due();
+        self.table.state.is_staged |= old_rows.needs_clearing() && self.is_complete();
+        self.table.state.is_replayed &= !old_rows.needs_clearing();
         let old = self
             .copy
             .take()
-            .unwrap_or_else(|| CopyRow::begun(self.table.name.clone(), None));
+            .unwrap_or_else(|| CopyRow::started(self.table.name.clone(), None));
         self.copy = Some(CopyRow {
             cursor: None,
             rows: 0,
@@ -82,7 +82,7 @@ impl DdlOutcome {
     /// Extracts the affected tables from `progress`. These are the tables named in the steps, and any table that shares a
     /// target table with them. Also included are tables with a foreign key to a renamed table or column, and tables that have
     /// a staging table.
-    pub fn begin(progress: &Progress, ddl: &Ddl, wanted: &Wanted) -> Self {
+    pub fn begin(progress: &Progress, ddl: &Ddl, wanted: &TableSelector) -> Self {
         let names: BTreeSet<&TableName> = ddl.steps.iter().flat_map(DdlStep::tables).collect();
         let targets: Vec<TableName> = names.iter().filter_map(|name| Some(wanted.choice(name)?.to)).collect();
         let renames = ddl
@@ -102,7 +102,7 @@ impl DdlOutcome {
         };
         let indexes = (0..progress.tables.len()).filter(|at| is_concerned(&progress.tables[*at]));
         Self {
-            entries: indexes.map(|at| Entry::of(progress, at)).collect(),
+            entries: indexes.map(|at| Entry::new(progress, at)).collect(),
             gtid: ddl.gtid.clone(),
             removed: Vec::new(),
             catalog: progress.catalog.clone(),
@@ -190,7 +190,7 @@ impl DdlOutcome {
         });
         let Some(entry) = self.entry_mut(name) else { return };
         if state.is_none() {
-            entry.copy = Some(CopyRow::begun(name.clone(), None));
+            entry.copy = Some(CopyRow::started(name.clone(), None));
         }
         entry.copy_again(old_rows);
         if let Some(row) = &mut entry.copy {
@@ -206,7 +206,7 @@ impl DdlOutcome {
         &mut self,
         pairs: &[(TableName, TableName)],
         moved: &[(TableName, Option<TableName>)],
-        wanted: &Wanted,
+        wanted: &TableSelector,
     ) -> Result<(), Vec<Fault>> {
         for (from, to) in moved {
             self.catalog.forget(from);
@@ -229,7 +229,7 @@ impl DdlOutcome {
     ///
     /// # Errors
     /// Same as `rename`.
-    pub fn repoint(&mut self, pairs: &[(TableName, TableName)], wanted: &Wanted) -> Result<(), Vec<Fault>> {
+    pub fn repoint(&mut self, pairs: &[(TableName, TableName)], wanted: &TableSelector) -> Result<(), Vec<Fault>> {
         let parent_after = |child: &TableName, parent: &TableName| {
             let pair = pairs.iter().find(|(from, _)| from == parent && from != child);
             pair.map_or(parent, |(_, to)| to).clone()
@@ -239,7 +239,7 @@ impl DdlOutcome {
 
     fn move_tables(
         &mut self,
-        wanted: &Wanted,
+        wanted: &TableSelector,
         name_after: impl Fn(&TableName) -> TableName,
         parent_after: impl Fn(&TableName, &TableName) -> TableName,
     ) -> Result<(), Vec<Fault>> {
@@ -311,7 +311,7 @@ impl DdlOutcome {
                 match (
                     catalog.ghost_mut(ghost),
                     definition,
-                    column_changes(&ddl.statement, ddl.session.reading()),
+                    column_changes(&ddl.statement, ddl.session.parse_mode()),
                 ) {
                     (Some(ghost), Some(definition), Some(changes)) => {
                         // pt-online-schema-change alters the ghost table before it creates its triggers. If the triggers already
@@ -332,7 +332,7 @@ impl DdlOutcome {
     /// Returns the changes to `progress`, which must be the same value that was passed to `begin`.
     pub fn finish(mut self, progress: &Progress) -> ProgressEdit {
         self.copy_children_again(progress);
-        let mut edit = ProgressEdit::of(progress);
+        let mut edit = ProgressEdit::new(progress);
         for Entry { table, copy, indexes } in self.entries {
             edit.tables.set(&progress.tables, indexes.0, table);
             copy.into_iter().for_each(|row| edit.copy.set(&progress.copy, indexes.1, row));
@@ -392,7 +392,7 @@ impl DdlOutcome {
             };
             let children: Vec<Entry> = (0..progress.tables.len())
                 .filter(is_child)
-                .map(|at| Entry::of(progress, at))
+                .map(|at| Entry::new(progress, at))
                 .collect();
             if children.is_empty() {
                 return;
@@ -423,7 +423,7 @@ impl DdlOutcome {
 }
 
 fn renamed_columns(ddl: &Ddl) -> Vec<(String, String)> {
-    let mut renamed = column_changes(&ddl.statement, ddl.session.reading())
+    let mut renamed = column_changes(&ddl.statement, ddl.session.parse_mode())
         .unwrap_or_default()
         .renamed;
     renamed.retain(|(old, new)| old != new);

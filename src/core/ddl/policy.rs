@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_narrowest_name_decides() {
+    fn most_specific_kind_wins() {
         let mut policy = DdlPolicy {
             default: DdlAction::Pause,
             ..DdlPolicy::default()
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_is_its_kind_in_text_and_json() {
+    fn kind_names_match_in_text_and_json() {
         for (word, kind) in DdlKind::ALL {
             assert_eq!((DdlKind::parse(word), kind.as_str()), (Some(kind), word));
             assert_eq!(serde_json::to_string(&kind).unwrap(), format!("\"{word}\""));

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::core::ddl::statement::clauses;
-use crate::core::sql::token::{FOREIGN, Reading, SqlToken, bytes_of_characters, characters, spanned};
+use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, bytes_of_characters, characters, spanned};
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::TableName;
@@ -102,7 +102,7 @@ pub fn relocated(
     session: &DdlSession,
     rename: &mut impl FnMut(TableName, NameRole) -> Option<TableName>,
 ) -> Option<Vec<u8>> {
-    let read = Read::of(text, session.reading())?;
+    let read = Tokenized::new(text, session.parse_mode())?;
     let mut edits = Vec::new();
     for (span, name, role) in read.tables(&session.default_schema)? {
         let new = rename(name, role)?;
@@ -114,8 +114,8 @@ pub fn relocated(
 /// Returns the statement in a form that every server parses identically. Names that other servers reserve are quoted, and table
 /// names are normalized by `spelled`, because a case-insensitive source accepts any spelling. A statement that cannot be parsed
 /// is returned unchanged.
-pub fn portable(text: &[u8], reading: Reading, default_schema: &str, spelled: &impl Fn(TableName) -> TableName) -> Vec<u8> {
-    let Some(read) = Read::of(text, reading) else {
+pub fn portable(text: &[u8], reading: ParseMode, default_schema: &str, spelled: &impl Fn(TableName) -> TableName) -> Vec<u8> {
+    let Some(read) = Tokenized::new(text, reading) else {
         return text.to_vec();
     };
     let mut edits: Vec<Edit> = Vec::new();
@@ -141,8 +141,8 @@ pub fn portable(text: &[u8], reading: Reading, default_schema: &str, spelled: &i
 /// Rewrites a `CREATE TABLE` or `ALTER TABLE` to be self-contained. `collation` is the default collation of the source's schema,
 /// and is written into the statement wherever the statement relies on that default. Other engines are replaced with InnoDB.
 /// General tablespaces, directories, `RENAME` and `START TRANSACTION` are removed.
-pub fn self_contained(text: &[u8], reading: Reading, collation: Option<&str>) -> Vec<u8> {
-    let Some(read) = Read::of(text, reading).filter(|read| read.word(1, "table")) else {
+pub fn self_contained(text: &[u8], reading: ParseMode, collation: Option<&str>) -> Vec<u8> {
+    let Some(read) = Tokenized::new(text, reading).filter(|read| read.word(1, "table")) else {
         return text.to_vec();
     };
     let mut edits = Vec::new();
@@ -188,8 +188,8 @@ pub fn self_contained(text: &[u8], reading: Reading, collation: Option<&str>) ->
 }
 
 /// Returns the engine that a `CREATE TABLE` or `ALTER TABLE` names.
-pub fn engine(text: &[u8], reading: Reading) -> Option<Engine> {
-    let read = Read::of(text, reading).filter(|read| read.word(1, "table"))?;
+pub fn engine(text: &[u8], reading: ParseMode) -> Option<Engine> {
+    let read = Tokenized::new(text, reading).filter(|read| read.word(1, "table"))?;
     let (_, _, name) = read.option(read.options().into_iter().rfind(|at| read.word(*at, "engine"))?)?;
     Some(match name.as_str() {
         name if OTHER_ENGINES.contains(&name) => Engine::Other,
@@ -199,8 +199,8 @@ pub fn engine(text: &[u8], reading: Reading) -> Option<Engine> {
 }
 
 /// Removes the foreign keys that the source ignored but the target would enforce.
-pub fn without_ignored_keys(text: &[u8], reading: Reading, ignored: IgnoredKeys) -> Vec<u8> {
-    let Some(read) = Read::of(text, reading).filter(|read| read.word(1, "table")) else {
+pub fn without_ignored_keys(text: &[u8], reading: ParseMode, ignored: IgnoredKeys) -> Vec<u8> {
+    let Some(read) = Tokenized::new(text, reading).filter(|read| read.word(1, "table")) else {
         return text.to_vec();
     };
     let mut edits = Vec::new();
@@ -226,8 +226,8 @@ pub fn without_ignored_keys(text: &[u8], reading: Reading, ignored: IgnoredKeys)
 }
 
 /// Redefines the generated columns named in `columns` as ordinary columns. Returns `None` if the statement defines none of them.
-pub fn with_plain_columns(text: &[u8], reading: Reading, columns: &[String]) -> Option<Vec<u8>> {
-    let read = Read::of(text, reading)?;
+pub fn with_plain_columns(text: &[u8], reading: ParseMode, columns: &[String]) -> Option<Vec<u8>> {
+    let read = Tokenized::new(text, reading)?;
     let (mut edits, mut starts) = (Vec::new(), vec![read.body_at()?]);
     for at in starts[0]..read.tokens.len() {
         match &read.tokens[at].0 {
@@ -254,8 +254,8 @@ pub fn with_plain_columns(text: &[u8], reading: Reading, columns: &[String]) -> 
 }
 
 /// Returns the column changes of an `ALTER TABLE`; `None` if the statement or a name in it cannot be decoded.
-pub fn column_changes(text: &[u8], reading: Reading) -> Option<ColumnChanges> {
-    let read = Read::of(text, reading)?;
+pub fn column_changes(text: &[u8], reading: ParseMode) -> Option<ColumnChanges> {
+    let read = Tokenized::new(text, reading)?;
     let mut changes = ColumnChanges::default();
     if !read.word(0, "alter") {
         return Some(changes);
@@ -287,7 +287,7 @@ fn is_word(tokens: &[SqlToken], at: usize, word: &str) -> bool {
     tokens.get(at).is_some_and(|token| token.is_word(word))
 }
 
-fn column_name(token: &SqlToken, reading: Reading) -> Option<String> {
+fn column_name(token: &SqlToken, reading: ParseMode) -> Option<String> {
     let name = match token {
         SqlToken::Word(name) | SqlToken::Quoted(name) => name,
         SqlToken::DoubleQuoted(name) if reading.has_ansi_quotes() => name,
@@ -299,15 +299,15 @@ fn column_name(token: &SqlToken, reading: Reading) -> Option<String> {
 /// A range of characters and its replacement.
 type Edit = (Range<usize>, String);
 
-struct Read<'a> {
+struct Tokenized<'a> {
     text: &'a [u8],
     characters: String,
     tokens: Vec<(SqlToken, Range<usize>)>,
-    reading: Reading,
+    reading: ParseMode,
 }
 
-impl<'a> Read<'a> {
-    fn of(text: &'a [u8], reading: Reading) -> Option<Self> {
+impl<'a> Tokenized<'a> {
+    fn new(text: &'a [u8], reading: ParseMode) -> Option<Self> {
         let characters = characters(text, reading.client_collation)?;
         let tokens = spanned(&characters, reading.escapes());
         Some(Self {
@@ -491,7 +491,7 @@ mod tests {
         let text = "CREATE TABLE c (a INT REFERENCES d.references (id) ON DELETE SET NULL, b DECIMAL(5) REFERENCES p, \
             CONSTRAINT f FOREIGN KEY i (a) REFERENCES p (id) MATCH FULL ON UPDATE CASCADE, FOREIGN KEY (b) REFERENCES p (id))";
         let without = |ignored| {
-            let text = without_ignored_keys(text.as_bytes(), DdlSession::default().reading(), ignored);
+            let text = without_ignored_keys(text.as_bytes(), DdlSession::default().parse_mode(), ignored);
             Vec::from_iter(String::from_utf8(text).unwrap().split_whitespace()).join(" ")
         };
         let (columns, keys) = (
@@ -502,11 +502,11 @@ mod tests {
         assert_eq!(without(IgnoredKeys::All), format!("{columns}KEY f (a) , KEY (b) )"));
     }
 
-    const PLAIN: Reading = Reading {
+    const PLAIN: ParseMode = ParseMode {
         sql_mode: 0,
         client_collation: 255,
     };
-    const GBK: Reading = Reading {
+    const GBK: ParseMode = ParseMode {
         sql_mode: 0,
         client_collation: 28,
     };
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_another_character_set_stay_as_they_are() {
+    fn non_utf8_bytes_are_preserved() {
         let name = |table: &str| TableName::new("x", table);
         let behind = b"/* \xb0\x5c */ ALTER TABLE s.t FORCE";
         let expected = b"/* \xb0\x5c */ ALTER TABLE `x`.`u` FORCE";
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unqualified_parent_is_in_the_schema_of_its_child() {
+    fn unqualified_parent_uses_child_schema() {
         let session = DdlSession {
             default_schema: "d".into(),
             ..DdlSession::default()
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_contained_statement_depends_on_nothing_but_its_table() {
+    fn self_contained_statement_has_no_dependencies() {
         for (text, expected) in [
             (
                 "CREATE TABLE t (a TEXT CHARSET gbk)ENGINE MyISAM",
@@ -606,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_column_loses_its_expression() {
+    fn plain_column_loses_its_expression() {
         let text = b"ALTER TABLE t ADD h BINARY(16) GENERATED ALWAYS AS (UNHEX(MD5(u))) STORED NOT NULL, ADD g INT AS (1)";
         let found = with_plain_columns(text, PLAIN, &["H".to_owned()]).unwrap();
         assert_eq!(found, b"ALTER TABLE t ADD h BINARY(16)  NOT NULL, ADD g INT AS (1)");
@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_a_reserved_word_elsewhere_is_quoted() {
+    fn reserved_words_are_quoted() {
         let same = |name: TableName| name;
         let written = |text: &[u8], reading| portable(text, reading, "s", &same);
         let text =
@@ -628,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_called_as_the_server_that_folded_their_names_has_them() {
+    fn table_names_follow_source_case_folding() {
         let folded = |name: TableName| TableName {
             schema: name.schema.to_lowercase(),
             table: name.table.to_lowercase(),
@@ -648,7 +648,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_go_or_change_their_names_are_reported() {
+    fn reports_dropped_and_renamed_columns() {
         let text = "ALTER TABLE s.t DROP a, DROP COLUMN `b`, DROP INDEX c, CHANGE d e INT, CHANGE COLUMN f f BIGINT, \
                     RENAME COLUMN g TO h, ADD x DECIMAL(3,1), MODIFY y INT";
         let found = column_changes(text.as_bytes(), PLAIN).unwrap();

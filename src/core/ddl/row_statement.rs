@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn written_and_read_tables_are_told_apart() {
+    fn distinguishes_written_from_read_tables() {
         for (text, expected) in [
             (
                 "INSERT INTO o.x (a, b) SELECT COUNT(*), EXTRACT(DAY FROM c) FROM s.t GROUP BY a, b",
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_that_may_call_a_stored_function_is_not_analysed() {
+    fn possible_stored_function_call_is_not_analyzed() {
         for text in [
             "INSERT INTO x SELECT f(a) FROM t",
             "INSERT INTO x VALUES (o.concat(1))",

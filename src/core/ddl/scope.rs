@@ -13,7 +13,7 @@ use crate::core::table::schema::TableName;
 
 /// What a statement can do to the replicated tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Touch {
+pub enum TableImpact {
     No,
     /// The statement may alter or drop a replicated table.
     Definition,
@@ -42,16 +42,16 @@ impl ReplicatedNames {
 
     /// Returns how a row change in statement format can affect the replicated tables. `updated_schemas` lists the schemas that it
     /// read or wrote, or is `None` if they are unknown.
-    pub fn touched_by_rows(&self, updated_schemas: Option<&[String]>) -> Touch {
+    pub fn touched_by_rows(&self, updated_schemas: Option<&[String]>) -> TableImpact {
         let is_replicated = |schema: &String| self.schemas.contains_key(&schema.to_lowercase());
         match updated_schemas {
-            Some(schemas) if !schemas.iter().any(is_replicated) => Touch::No,
-            Some(_) | None => Touch::Rows,
+            Some(schemas) if !schemas.iter().any(is_replicated) => TableImpact::No,
+            Some(_) | None => TableImpact::Rows,
         }
     }
 
     /// Returns how a statement that ran with `default_schema` can affect the replicated tables.
-    pub fn touched_by(&self, statement: &[u8], default_schema: &str) -> Touch {
+    pub fn touched_by(&self, statement: &[u8], default_schema: &str) -> TableImpact {
         let Ok(text) = std::str::from_utf8(statement) else {
             return self.unreadable(statement, default_schema);
         };
@@ -65,14 +65,14 @@ impl ReplicatedNames {
         let mut touches = readings
             .iter()
             .map(|escapes| self.decide(&tokens(text, *escapes), default_schema));
-        touches.find(|touch| *touch != Touch::No).unwrap_or(Touch::No)
+        touches.find(|touch| *touch != TableImpact::No).unwrap_or(TableImpact::No)
     }
 
-    fn decide(&self, tokens: &[SqlToken], default_schema: &str) -> Touch {
+    fn decide(&self, tokens: &[SqlToken], default_schema: &str) -> TableImpact {
         let class = Class::of(tokens);
         let is_hit = match class {
             Class::Harmless => false,
-            Class::Unclear => return Touch::Unclear,
+            Class::Unclear => return TableImpact::Unclear,
             Class::DropSchema => tokens
                 .iter()
                 .any(|token| name_of(token).is_some_and(|name| self.schemas.contains_key(&name))),
@@ -81,9 +81,9 @@ impl ReplicatedNames {
             Class::CreateTable(at) => self.mentioned(&tokens[at..(at + 3).min(tokens.len())], default_schema),
         };
         match (is_hit, class) {
-            (false, _) => Touch::No,
-            (true, Class::Rows) => Touch::Rows,
-            (true, _) => Touch::Definition,
+            (false, _) => TableImpact::No,
+            (true, Class::Rows) => TableImpact::Rows,
+            (true, _) => TableImpact::Definition,
         }
     }
 
@@ -106,7 +106,7 @@ impl ReplicatedNames {
     /// Classifies a statement that is not valid UTF-8. It cannot be tokenized reliably, because a backtick (0x60) may be the
     /// second byte of a GBK character. Account statements often end up here because they contain binary password hashes, so they
     /// are recognized as harmless by their first words.
-    fn unreadable(&self, statement: &[u8], default_schema: &str) -> Touch {
+    fn unreadable(&self, statement: &[u8], default_schema: &str) -> TableImpact {
         let text = String::from_utf8_lossy(statement).to_lowercase();
         let is_account = matches!(Class::of(&tokens(&text, Escapes::Strings)), Class::Harmless);
         let is_near = self.schemas.contains_key(&default_schema.to_lowercase())
@@ -114,7 +114,11 @@ impl ReplicatedNames {
                 .schemas
                 .keys()
                 .any(|schema| !schema.is_ascii() || text.contains(schema.as_str()));
-        if is_near && !is_account { Touch::Unclear } else { Touch::No }
+        if is_near && !is_account {
+            TableImpact::Unclear
+        } else {
+            TableImpact::No
+        }
     }
 }
 
@@ -148,7 +152,7 @@ impl Class {
             "set" if words.get(1) == Some(&"statement") => Self::Table,
             "grant" | "revoke" | "set" | "flush" | "analyze" | "optimize" | "repair" | "check" | "install" | "uninstall"
             | "savepoint" | "release" | "use" | "show" | "reset" | "kill" | "lock" | "unlock" => Self::Harmless,
-            "create" | "alter" | "drop" => Self::of_object(tokens, &words),
+            "create" | "alter" | "drop" => Self::from_object(tokens, &words),
             "rename" if words.get(1) == Some(&"user") => Self::Harmless,
             "rename" | "truncate" => Self::Table,
             "insert" | "update" | "delete" | "replace" | "load" | "call" | "do" | "with" | "select" | "(" | "values"
@@ -158,7 +162,7 @@ impl Class {
     }
 
     /// Classifies a `CREATE`, `ALTER` or `DROP` by its object type.
-    fn of_object(tokens: &[SqlToken], words: &[&str]) -> Self {
+    fn from_object(tokens: &[SqlToken], words: &[&str]) -> Self {
         let is_temporary = words.contains(&"temporary");
         for (at, word) in words.iter().enumerate().skip(1) {
             match *word {
@@ -205,14 +209,14 @@ mod tests {
 
     use super::*;
 
-    fn touch(statement: &str, default_schema: &str) -> Touch {
+    fn touch(statement: &str, default_schema: &str) -> TableImpact {
         let tables = [("Shop", "orders"), ("shop", "客户"), ("crm", "people")];
         let tables = tables.map(|(schema, table)| TableName::new(schema, table));
         ReplicatedNames::new(&tables).touched_by(statement.as_bytes(), default_schema)
     }
 
     #[test]
-    fn definition_changes_of_replicated_tables_are_found_however_they_are_written() {
+    fn detects_ddl_in_any_spelling() {
         for statement in [
             "ALTER TABLE shop.orders ADD c INT",
             "alter table `SHOP` . `Orders` add c int",
@@ -232,14 +236,14 @@ mod tests {
             "DROP TABLE \"shop\".\"orders\"",
             "ALTER TABLE shop.客户 ADD c INT",
         ] {
-            assert_eq!(touch(statement, "other"), Touch::Definition, "{statement}");
+            assert_eq!(touch(statement, "other"), TableImpact::Definition, "{statement}");
         }
-        assert_eq!(touch("ALTER TABLE orders ADD c INT", "SHOP"), Touch::Definition);
-        assert_eq!(touch("DROP TABLE a, orders", "shop"), Touch::Definition);
+        assert_eq!(touch("ALTER TABLE orders ADD c INT", "SHOP"), TableImpact::Definition);
+        assert_eq!(touch("DROP TABLE a, orders", "shop"), TableImpact::Definition);
     }
 
     #[test]
-    fn what_concerns_something_else_is_skipped() {
+    fn unrelated_statements_are_skipped() {
         for statement in [
             "ALTER TABLE orders ADD c INT",
             "ALTER TABLE other.orders COMMENT 'shop.orders'",
@@ -259,30 +263,30 @@ mod tests {
             "/* shop.orders */ DROP TABLE other.x",
             "INSERT INTO other.x VALUES ('shop.orders')",
         ] {
-            assert_eq!(touch(statement, "other"), Touch::No, "{statement}");
+            assert_eq!(touch(statement, "other"), TableImpact::No, "{statement}");
         }
     }
 
     #[test]
-    fn statement_format_changes_and_unknown_statements_are_told_apart() {
-        assert_eq!(touch("UPDATE shop.orders SET a = 1", "other"), Touch::Rows);
-        assert_eq!(touch("INSERT INTO other.x SELECT * FROM orders", "shop"), Touch::Rows);
-        assert_eq!(touch("FROBNICATE EVERYTHING", "other"), Touch::Unclear);
-        assert_eq!(touch("IMPORT TABLE FROM 'x.sdi'", "other"), Touch::Unclear);
-        assert_eq!(touch("", "other"), Touch::Unclear);
+    fn distinguishes_dml_from_unknown_statements() {
+        assert_eq!(touch("UPDATE shop.orders SET a = 1", "other"), TableImpact::Rows);
+        assert_eq!(touch("INSERT INTO other.x SELECT * FROM orders", "shop"), TableImpact::Rows);
+        assert_eq!(touch("FROBNICATE EVERYTHING", "other"), TableImpact::Unclear);
+        assert_eq!(touch("IMPORT TABLE FROM 'x.sdi'", "other"), TableImpact::Unclear);
+        assert_eq!(touch("", "other"), TableImpact::Unclear);
     }
 
     #[test]
-    fn a_change_of_rows_is_judged_by_the_schemas_it_wrote_to() {
+    fn dml_is_classified_by_updated_schemas() {
         let names = ReplicatedNames::new(&[TableName::new("Shop", "orders")]);
         let touch = |schemas: Option<&[&str]>| {
             let schemas: Option<Vec<String>> = schemas.map(|schemas| schemas.iter().map(|name| (*name).into()).collect());
             names.touched_by_rows(schemas.as_deref())
         };
-        assert_eq!(touch(Some(&["other", "crm"])), Touch::No);
-        assert_eq!(touch(Some(&["other", "shop"])), Touch::Rows);
-        assert_eq!(touch(Some(&[])), Touch::No);
-        assert_eq!(touch(None), Touch::Rows);
+        assert_eq!(touch(Some(&["other", "crm"])), TableImpact::No);
+        assert_eq!(touch(Some(&["other", "shop"])), TableImpact::Rows);
+        assert_eq!(touch(Some(&[])), TableImpact::No);
+        assert_eq!(touch(None), TableImpact::Rows);
         for text in [
             "insert into v values (1)",
             "/* x */ SELECT `c`.`f`(4)",
@@ -295,29 +299,32 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_not_utf8_is_refused_near_replicated_tables_only() {
+    fn non_utf8_text_is_rejected_only_if_relevant() {
         let names = ReplicatedNames::new(&[TableName::new("shop", "orders")]);
         assert_eq!(
             names.touched_by(b"ALTER TABLE shop.\xb0\x60 ADD c INT", "other"),
-            Touch::Unclear
+            TableImpact::Unclear
         );
-        assert_eq!(names.touched_by(b"ALTER TABLE x.\xb0\x60 ADD c INT", "other"), Touch::No);
+        assert_eq!(
+            names.touched_by(b"ALTER TABLE x.\xb0\x60 ADD c INT", "other"),
+            TableImpact::No
+        );
         assert_eq!(
             names.touched_by(b"CREATE USER 'a'@'%' IDENTIFIED WITH x AS '\xff\x60shop'", "shop"),
-            Touch::No
+            TableImpact::No
         );
     }
 
     proptest! {
         #[test]
-        fn any_text_is_decided(text in "[-#/*!'\"`\\\\.a-z (]{0,40}|\\PC{0,40}") {
+        fn classifies_arbitrary_text(text in "[-#/*!'\"`\\\\.a-z (]{0,40}|\\PC{0,40}") {
             let _ = touch(&text, "shop");
         }
 
         #[test]
-        fn no_comment_hides_a_replicated_table(comment in "[a-z ']{0,10}") {
+        fn comments_cannot_hide_replicated_table(comment in "[a-z ']{0,10}") {
             let statement = format!("DROP /* {comment} */ TABLE -- {comment}\n shop.orders");
-            prop_assert_eq!(touch(&statement, "other"), Touch::Definition);
+            prop_assert_eq!(touch(&statement, "other"), TableImpact::Definition);
         }
     }
 }

@@ -6,7 +6,7 @@
 //! from elsewhere. Anything that it does not understand with certainty is left to `core::ddl::scope`, which refuses statements
 //! that may concern a replicated table.
 
-use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, tokens};
+use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, characters, tokens};
 use crate::core::sql::versioned_comment::depends_on_version;
 use crate::core::stream::schema_change::{DdlKind, RowEffect};
 use crate::core::table::schema::TableName;
@@ -132,7 +132,7 @@ impl DdlStatement {
 }
 
 /// Parses a statement. Returns `None` if it is of an unsupported kind or cannot be parsed with certainty.
-pub fn read(text: &[u8], reading: Reading, default_schema: &str) -> Option<DdlStatement> {
+pub fn read(text: &[u8], reading: ParseMode, default_schema: &str) -> Option<DdlStatement> {
     let text = characters(text, reading.client_collation)?;
     if depends_on_version(&text, reading.escapes()) {
         return None;
@@ -276,7 +276,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn table_body(&mut self) -> Option<TableBody> {
-        if ["select", "table"].iter().any(|word| self.holds(word)) {
+        if ["select", "table"].iter().any(|word| self.contains(word)) {
             return Some(TableBody::Query);
         }
         let has_parenthesis = self.skip_sign('(');
@@ -411,22 +411,22 @@ impl<'a> Cursor<'a> {
 
     fn row_effect(&self) -> RowEffect {
         let begins = |word: &str| self.tokens.first().is_some_and(|token| token.is_word(word));
-        let is_counter = self.holds("auto_increment") || self.holds("serial");
+        let is_counter = self.contains("auto_increment") || self.contains("serial");
         match () {
-            () if begins("add") && self.asks_the_session() => RowEffect::Unpredictable,
+            () if begins("add") && self.depends_on_session() => RowEffect::Unpredictable,
             () if begins("add") && is_counter => RowEffect::Numbered,
             () if (begins("modify") || begins("change")) && is_counter => RowEffect::Renumbered,
             () => RowEffect::Derived,
         }
     }
 
-    fn asks_the_session(&self) -> bool {
+    fn depends_on_session(&self) -> bool {
         let is_call =
             |pair: &[SqlToken]| pair[1] == SqlToken::Other('(') && SESSION_FUNCTIONS.iter().any(|name| pair[0].is_word(name));
-        self.holds("default") && self.tokens.windows(2).any(is_call)
+        self.contains("default") && self.tokens.windows(2).any(is_call)
     }
 
-    fn holds(&self, word: &str) -> bool {
+    fn contains(&self, word: &str) -> bool {
         self.tokens.iter().any(|token| token.is_word(word))
     }
 
@@ -500,7 +500,7 @@ mod tests {
     }
 
     fn read_as(text: &[u8], sql_mode: u64, client_collation: u16) -> Option<DdlStatement> {
-        let reading = Reading {
+        let reading = ParseMode {
             sql_mode,
             client_collation,
         };
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_read_with_its_tables() {
+    fn parses_every_kind_with_its_tables() {
         let t = || table("shop.t");
         let u = || table("crm.U");
         for (text, expected) in [
@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_that_goes_is_a_kind_of_its_own() {
+    fn drop_column_has_its_own_kind() {
         for text in [
             "ALTER TABLE t DROP c",
             "ALTER TABLE t ADD c INT, DROP COLUMN `index`",
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_surely_understood_is_not_read() {
+    fn ambiguous_statement_is_not_parsed() {
         for text in [
             "CREATE TEMPORARY TABLE t (a INT)",
             "DROP TEMPORARY TABLE t",
@@ -642,7 +642,7 @@ mod tests {
         assert_eq!(
             read(
                 b"DROP TABLE t",
-                Reading {
+                ParseMode {
                     sql_mode: 0,
                     client_collation: 255
                 },
@@ -661,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backslash_ends_no_string_unless_the_mode_says_so() {
+    fn backslash_escapes_follow_sql_mode() {
         // With backslash escapes, the rest of the statement is one string. Without them, the second clause renames the table.
         let text = b"ALTER TABLE t COMMENT 'a\\' , RENAME u , COMMENT 'b'";
         assert_eq!(read_as(text, 0, 255), Some(alter(table("shop.t"))));
@@ -672,7 +672,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_of_a_gbk_client_is_read_when_its_names_are_ascii() {
+    fn parses_gbk_statement_with_ascii_names() {
         let text = b"ALTER TABLE t COMMENT '\xb0\x5c', ADD `\xb0\x60` INT";
         assert_eq!(read_as(text, 0, 28), Some(alter(table("shop.t"))));
         assert_eq!(read_as(b"DROP TABLE `\xb0\x60`", 0, 28), None);
@@ -692,19 +692,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_name_comes_back_from_behind_any_comment(schema in name(), one in name(), comment in "[a-z ';`]{0,8}") {
+        fn parses_any_name_after_any_comment(schema in name(), one in name(), comment in "[a-z ';`]{0,8}") {
             let text = format!("DROP /* {comment} */ TABLE -- {comment}\n {} . {}", quoted(&schema), quoted(&one));
             let expected = DdlStatement::DropTable(vec![TableName { schema, table: one }]);
             prop_assert_eq!(read_plain(&text), Some(expected));
         }
 
         #[test]
-        fn any_text_ends(text in prop::collection::vec(any::<u8>(), 0..80), sql_mode in any::<u64>(), collation in 0..330u16) {
+        fn parser_terminates_on_arbitrary_text(text in prop::collection::vec(any::<u8>(), 0..80), sql_mode in any::<u64>(), collation in 0..330u16) {
             let _ = read_as(&text, sql_mode, collation);
         }
 
         #[test]
-        fn a_string_never_adds_a_clause(content in "[a-z,() ]{0,20}") {
+        fn string_content_is_never_parsed_as_clause(content in "[a-z,() ]{0,20}") {
             let text = format!("ALTER TABLE t COMMENT '{content}', COMMENT = \"{content}\", ADD `{content}x` INT");
             prop_assert_eq!(read_plain(&text), Some(alter(table("shop.t"))));
         }

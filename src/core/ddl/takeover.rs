@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_is_told_by_the_definition() {
+    fn interrupted_ddl_is_resolved_by_definition_hash() {
         for has_effect in [false, true] {
             assert_eq!(verdict(&begun(Some("a")), "b", has_effect), TakeoverDecision::Run);
             assert_eq!(verdict(&begun(Some("a")), "a", has_effect), TakeoverDecision::Done);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_run_is_run_unless_somebody_did_its_work() {
+    fn unstarted_ddl_runs_unless_already_applied() {
         let asked = Attempt::Asked {
             restarts: 0,
             before: "b".into(),

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use crate::core::ddl::statement::clauses;
-use crate::core::sql::token::{Reading, SqlToken, bytes_of_characters, characters, spanned};
+use crate::core::sql::token::{ParseMode, SqlToken, bytes_of_characters, characters, spanned};
 use crate::core::table::schema::{ColumnKind, TableSchema};
 
 /// Functions that return the current time in the session's time zone.
@@ -33,11 +33,11 @@ pub(crate) struct ZoneUse {
     /// Whether the statement uses the current time.
     pub uses_present: bool,
     /// String and numeric literals that may be points in time in the session's zone.
-    pub moments: Vec<Moment>,
+    pub moments: Vec<TimeLiteral>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct TimeLiteral {
     /// The literal as written, without quotes. It contains only digits and date punctuation.
     pub text: String,
     /// Byte range of the enclosing `UNIX_TIMESTAMP('…')` call, which can be replaced with a zone-independent number; `None` if
@@ -47,7 +47,7 @@ pub(crate) struct Moment {
 
 impl ZoneUse {
     /// Analyses a statement on `table`. Returns `None` if its text cannot be decoded.
-    pub(crate) fn of(text: &[u8], reading: Reading, table: &TableSchema) -> Option<Self> {
+    pub(crate) fn new(text: &[u8], reading: ParseMode, table: &TableSchema) -> Option<Self> {
         let read = characters(text, reading.client_collation)?;
         let spanned = spanned(&read, reading.escapes());
         let tokens: Vec<SqlToken> = spanned.iter().map(|(token, _)| token.clone()).collect();
@@ -64,7 +64,7 @@ impl ZoneUse {
                 let characters = spanned[at - 2].1.start..spanned[at + 1].1.end;
                 bytes_of_characters(text, reading.client_collation, &read, characters)
             });
-            is_date(written).then(|| Moment {
+            is_date(written).then(|| TimeLiteral {
                 text: written.to_owned(),
                 call,
             })
@@ -123,15 +123,15 @@ mod tests {
         let mut table = table_of(vec![ColumnKind::DateTime { fsp: 0 }, ColumnKind::Timestamp { fsp: 0 }], 1);
         table.columns[0].name = "a".into();
         table.columns[1].name = "b".into();
-        let plain = Reading {
+        let plain = ParseMode {
             sql_mode: 0,
             client_collation: 255,
         };
-        ZoneUse::of(text.as_bytes(), plain, &table).unwrap()
+        ZoneUse::new(text.as_bytes(), plain, &table).unwrap()
     }
 
     #[test]
-    fn only_values_that_come_from_or_go_to_a_timestamp_are_converted() {
+    fn detects_timestamp_conversions() {
         for (text, expected) in [
             ("ALTER TABLE t MODIFY a TIMESTAMP NULL", true),
             ("ALTER TABLE t ADD c INT, CHANGE COLUMN `b` x DATETIME", true),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_found_where_they_stand() {
+    fn locates_time_literals() {
         let text =
             "ALTER TABLE t ADD PARTITION (PARTITION p VALUES LESS THAN (UNIX_TIMESTAMP('2026-12-03 00:00:00')) COMMENT '7')";
         let found = use_of(text);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_is_written_as_servers_take_it() {
+    fn formats_utc_offset_for_server() {
         let texts = [28_800, -18_000, 0, 19_800, -1_800].map(|seconds| offset_text(seconds).unwrap());
         assert_eq!(texts, ["+08:00", "-05:00", "+00:00", "+05:30", "-00:30"]);
         assert_eq!(offset_text(-2_670), None);

@@ -141,7 +141,7 @@ mod tests {
         /// Each proposer has its own view of the members and reaches only some of them. A proposer's accept phase may be delayed
         /// until after the next proposer's accept phase.
         #[test]
-        fn no_token_is_given_out_twice(rounds in prop::collection::vec((1..32u8, 1..32u8, 1..32u8, any::<bool>()), 30)) {
+        fn tokens_are_unique(rounds in prop::collection::vec((1..32u8, 1..32u8, 1..32u8, any::<bool>()), 30)) {
             let (mut acceptors, mut pending, mut tokens) = (Votes::new(), Vec::new(), BTreeSet::new());
             for (number, (members, promising, accepting, is_late)) in (1..).zip([(7, 31, 31, false)].into_iter().chain(rounds)) {
                 let (ballot, candidate) = ((number, 0), ElectionCandidate { id: number.to_string(), ..ElectionCandidate::default() });

@@ -79,9 +79,9 @@ impl ElectionQueue {
 
 /// Tracks when each candidate was last seen to renew, by the observer's own clock.
 #[derive(Debug, Default)]
-pub(crate) struct SilenceWatch(BTreeMap<(u64, u64), Duration>);
+pub(crate) struct LeaseTracker(BTreeMap<(u64, u64), Duration>);
 
-impl SilenceWatch {
+impl LeaseTracker {
     /// Records a queue received at `now`, and returns the candidates that have not renewed within their time to live.
     pub(crate) fn expired(&mut self, queue: &ElectionQueue, now: Duration) -> Vec<ElectionCandidate> {
         let key = |candidate: &ElectionCandidate| (candidate.token, candidate.renewals);
@@ -116,8 +116,8 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_renews_at_the_last_moment_is_not_evicted() {
-        let (mut queue, mut watch) = (ElectionQueue::default(), SilenceWatch::default());
+    fn leader_that_renews_at_the_last_moment_is_not_evicted() {
+        let (mut queue, mut watch) = (ElectionQueue::default(), LeaseTracker::default());
         queue.apply(&renew("old", vec![]));
         assert_eq!(watch.expired(&queue, Duration::from_secs(5)), []);
         let eviction = renew("new", watch.expired(&queue, Duration::from_secs(6)));

@@ -3,27 +3,27 @@
 //! The part of `core::filter::evaluate` that handles `Expr::Call`. Strings are evaluated locally only if they are plain ASCII, so
 //! that each character is one byte and case conversion is simple.
 
-use crate::core::filter::evaluate::{FilterRow, Truth, Val, arithmetic, chosen, compare, exact, truth, value, whole};
+use crate::core::filter::evaluate::{FilterRow, Truth, Val, arithmetic, compare, evaluate_branch, exact, integer, truth, value};
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::form::ValueForm;
+use crate::core::filter::form::ValueType;
 use crate::core::filter::text_order::Collation;
 
 /// Evaluates a function call. Returns `Val::Unknown` if the server must evaluate it.
 pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {
     match (name, arguments) {
         ("IF", [condition, one, other]) => {
-            let form = ValueForm::joined([one, other].into_iter(), row.forms);
+            let form = ValueType::common_type([one, other].into_iter(), row.forms);
             match truth(condition, row) {
-                Truth::True => chosen(one, form, row),
-                Truth::False | Truth::Null => chosen(other, form, row),
+                Truth::True => evaluate_branch(one, form, row),
+                Truth::False | Truth::Null => evaluate_branch(other, form, row),
                 Truth::Unknown => Val::Unknown,
             }
         }
         ("COALESCE" | "IFNULL", parts) => {
-            let form = ValueForm::joined(parts.iter(), row.forms);
+            let form = ValueType::common_type(parts.iter(), row.forms);
             let found = parts
                 .iter()
-                .map(|part| chosen(part, form, row))
+                .map(|part| evaluate_branch(part, form, row))
                 .find(|found| *found != Val::Null);
             found.unwrap_or(Val::Null)
         }
@@ -31,25 +31,25 @@ pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>
             let values: Vec<Val<'a>> = arguments.iter().map(|argument| value(argument, row)).collect();
             let is_integer = arguments
                 .iter()
-                .all(|part| ValueForm::of(part, row.forms) == ValueForm::Integer);
+                .all(|part| ValueType::of(part, row.forms) == ValueType::Integer);
             match &values[..] {
                 _ if values.contains(&Val::Unknown) => Val::Unknown,
-                [Val::Text(text, ..), ..] if matches!(name, "LENGTH") => whole(length(text)),
+                [Val::Text(text, ..), ..] if matches!(name, "LENGTH") => integer(length(text)),
                 [Val::Text(text, ..)] if name == "CRC32" => unsigned(crc32fast::hash(text).into()),
                 [Val::Bytes(bytes)] if name == "CRC32" => unsigned(crc32fast::hash(bytes).into()),
-                [Val::Date(moment)] => of_date(name, moment),
+                [Val::Date(moment)] => date_function(name, moment),
                 // Case conversion depends on the collation even for ASCII: in Turkish, `LOWER('I')` is `ı`.
                 [Val::Text(_, Collation::Unknown, _)] if matches!(name, "LOWER" | "UPPER") => Val::Unknown,
                 [Val::Text(text, collation, true), counts @ ..] if text.is_ascii() => {
                     let counts: Option<Vec<i128>> = counts.iter().map(count).collect();
-                    let found = counts.map(|counts| of_text(name, text, &counts)).unwrap_or_default();
+                    let found = counts.map(|counts| string_function(name, text, &counts)).unwrap_or_default();
                     match found {
-                        Some(_) if name == "CHAR_LENGTH" => whole(length(text)),
+                        Some(_) if name == "CHAR_LENGTH" => integer(length(text)),
                         Some(found) => Val::Text(found.into(), *collation, true),
                         None => Val::Unknown,
                     }
                 }
-                values => of_numbers(name, values, is_integer),
+                values => numeric_function(name, values, is_integer),
             }
         }
     }
@@ -71,7 +71,7 @@ fn unsigned(value: i128) -> Val<'static> {
     })
 }
 
-fn of_numbers(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'static> {
+fn numeric_function(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'static> {
     let whole_numbers = || values.iter().map(count).collect::<Option<Vec<i128>>>();
     let is_null = values.contains(&Val::Null);
     match (name, values) {
@@ -82,18 +82,18 @@ fn of_numbers(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'static> 
             ..*number
         }),
         ("ABS", [Val::Double(number)]) => Val::Double(number.abs()),
-        ("SIGN", [Val::Exact(number)]) => whole(number.mantissa.signum()),
+        ("SIGN", [Val::Exact(number)]) => integer(number.mantissa.signum()),
         ("CEILING" | "FLOOR" | "ROUND", [Val::Exact(number)]) if number.scale == 0 => Val::Exact(*number),
         ("GREATEST", _) if is_integer => whole_numbers()
             .and_then(|all| all.into_iter().max())
-            .map_or(Val::Unknown, whole),
+            .map_or(Val::Unknown, integer),
         ("LEAST", _) if is_integer => whole_numbers()
             .and_then(|all| all.into_iter().min())
-            .map_or(Val::Unknown, whole),
+            .map_or(Val::Unknown, integer),
         ("NULLIF", [a, b]) if is_integer => match (compare(Comparison::Equal, a, b), count(a)) {
             (Truth::True, _) => Val::Null,
-            (Truth::False, Some(number)) => whole(number),
-            (Truth::Null, number) => number.map_or(Val::Null, whole),
+            (Truth::False, Some(number)) => integer(number),
+            (Truth::Null, number) => number.map_or(Val::Null, integer),
             _ => Val::Unknown,
         },
         _ => Val::Unknown,
@@ -101,9 +101,9 @@ fn of_numbers(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'static> 
 }
 
 /// Evaluates the functions that extract a date or time component, which are well defined even for dates with zero parts.
-fn of_date(name: &str, moment: &crate::core::filter::temporal::DateTimeParts) -> Val<'static> {
+fn date_function(name: &str, moment: &crate::core::filter::temporal::DateTimeParts) -> Val<'static> {
     let (year, month, day, hours, minutes, seconds, _) = *moment;
-    whole(match name {
+    integer(match name {
         "DATE" => return Val::Date((year, month, day, 0, 0, 0, 0)),
         "YEAR" => year.into(),
         "QUARTER" => i128::from(month.div_ceil(3)),
@@ -117,7 +117,7 @@ fn of_date(name: &str, moment: &crate::core::filter::temporal::DateTimeParts) ->
 }
 
 /// Evaluates a string function on ASCII text; `None` if the server must evaluate it.
-fn of_text(name: &str, text: &[u8], counts: &[i128]) -> Option<Vec<u8>> {
+fn string_function(name: &str, text: &[u8], counts: &[i128]) -> Option<Vec<u8>> {
     let size = length(text);
     let part = |from: i128, to: i128| {
         let bound = |at: i128| usize::try_from(at.clamp(0, size)).expect("within a text in memory");
@@ -161,9 +161,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_texts_are_those_of_the_server() {
+    fn substring_functions_match_server() {
         let of = |name, text: &str, counts: &[i128]| {
-            of_text(name, text.as_bytes(), counts).map(|found| String::from_utf8(found).unwrap())
+            string_function(name, text.as_bytes(), counts).map(|found| String::from_utf8(found).unwrap())
         };
         for (name, text, counts, found) in [
             ("TRIM", "  a b ", &[][..], "a b"),

@@ -24,11 +24,11 @@ fn collation<'c>(expr: &Expr, columns: &[Option<&'c str>]) -> Result<Option<&'c 
         Expr::And(parts) | Expr::Or(parts) => apart(&parts.iter().collect::<Vec<_>>()),
         Expr::Not(part) | Expr::IsNull(part) | Expr::Negative(part) => apart(&[part]),
         Expr::Xor(a, b) | Expr::Arithmetic(_, a, b) => apart(&[a, b]),
-        Expr::Compare(_, a, b) | Expr::Like(a, b) => together([of(a)?, of(b)?]).map(|_| None),
-        Expr::Between(part, low, high) => together([of(part)?, of(low)?, of(high)?]).map(|_| None),
+        Expr::Compare(_, a, b) | Expr::Like(a, b) => common_collation([of(a)?, of(b)?]).map(|_| None),
+        Expr::Between(part, low, high) => common_collation([of(part)?, of(low)?, of(high)?]).map(|_| None),
         Expr::In(part, items) => {
             let all = std::iter::once(&**part).chain(items).map(of).collect::<Result<Vec<_>, _>>()?;
-            together(all).map(|_| None)
+            common_collation(all).map(|_| None)
         }
         Expr::Call(name, arguments) => {
             let all = arguments.iter().map(of).collect::<Result<Vec<_>, _>>()?;
@@ -36,7 +36,7 @@ fn collation<'c>(expr: &Expr, columns: &[Option<&'c str>]) -> Result<Option<&'c 
                 name.as_str(),
                 "CHAR_LENGTH" | "LENGTH" | "CRC32" | "FIND_IN_SET" | "INSTR" | "LOCATE"
             );
-            let found = together(all)?;
+            let found = common_collation(all)?;
             Ok(found.filter(|_| !is_number))
         }
         Expr::Case {
@@ -46,15 +46,15 @@ fn collation<'c>(expr: &Expr, columns: &[Option<&'c str>]) -> Result<Option<&'c 
         } => {
             let whens = arms.iter().map(|(when, _)| of(when)).collect::<Result<Vec<_>, _>>()?;
             if let Some(subject) = subject {
-                together(whens.into_iter().chain([of(subject)?]))?;
+                common_collation(whens.into_iter().chain([of(subject)?]))?;
             }
             let results = arms.iter().map(|(_, then)| then).chain(otherwise.as_deref());
-            together(results.map(of).collect::<Result<Vec<_>, _>>()?)
+            common_collation(results.map(of).collect::<Result<Vec<_>, _>>()?)
         }
     }
 }
 
-fn together<'c>(parts: impl IntoIterator<Item = Option<&'c str>>) -> Result<Option<&'c str>, String> {
+fn common_collation<'c>(parts: impl IntoIterator<Item = Option<&'c str>>) -> Result<Option<&'c str>, String> {
     parts.into_iter().flatten().try_fold(None, |one, other| match one {
         Some(one) if one != other => Err(format!(
             "strings with the collations {one} and {other} are mixed: compare each with a string literal instead"
@@ -69,7 +69,7 @@ mod tests {
     use crate::core::filter::parse::parse;
 
     #[test]
-    fn texts_of_two_collations_are_refused_where_they_meet_and_only_there() {
+    fn mixed_collations_are_rejected() {
         let found = |text: &str| {
             let parsed = parse(text).unwrap();
             let of = |name: &String| match name.as_str() {

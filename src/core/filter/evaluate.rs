@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use crate::core::filter::call::call;
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::form::ValueForm;
+use crate::core::filter::form::ValueType;
 use crate::core::filter::temporal::{DateTimeParts, parse_date_time, parse_time};
 use crate::core::filter::text_order::{Collation, TextOrder};
 
@@ -52,7 +52,7 @@ pub(crate) struct FilterRow<'r, 'a> {
     /// The value of each column that the filter references.
     pub values: &'r [Val<'a>],
     /// The static type of each column in `values`.
-    pub forms: &'r [ValueForm],
+    pub forms: &'r [ValueType],
 }
 
 impl Truth {
@@ -83,15 +83,15 @@ impl Truth {
 
     fn value(self) -> Val<'static> {
         match self {
-            Self::True => whole(1),
-            Self::False => whole(0),
+            Self::True => integer(1),
+            Self::False => integer(0),
             Self::Null => Val::Null,
             Self::Unknown => Val::Unknown,
         }
     }
 }
 
-pub(crate) fn whole(value: i128) -> Val<'static> {
+pub(crate) fn integer(value: i128) -> Val<'static> {
     Val::Exact(Exact {
         mantissa: value,
         scale: 0,
@@ -117,7 +117,7 @@ pub(crate) fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
         Expr::In(part, items) => {
             let parts: Vec<&Expr> = std::iter::once(&**part).chain(items).collect();
             let values: Vec<Val<'_>> = parts.iter().map(|part| value(part, row)).collect();
-            if is_signed_and_unsigned(&values) || !ValueForm::is_each_by_itself(&parts, row.forms) {
+            if is_signed_and_unsigned(&values) || !ValueType::is_pairwise(&parts, row.forms) {
                 return Truth::Unknown;
             }
             let equal = values[1..].iter().map(|item| compare(Comparison::Equal, &values[0], item));
@@ -125,7 +125,7 @@ pub(crate) fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
         }
         Expr::Between(part, low, high) => {
             let values = [value(part, row), value(low, row), value(high, row)];
-            if is_signed_and_unsigned(&values) || !ValueForm::is_each_by_itself(&[part, low, high], row.forms) {
+            if is_signed_and_unsigned(&values) || !ValueType::is_pairwise(&[part, low, high], row.forms) {
                 return Truth::Unknown;
             }
             let above = compare(Comparison::GreaterOrEqual, &values[0], &values[1]);
@@ -174,16 +174,18 @@ pub(crate) fn value<'a>(expr: &'a Expr, row: FilterRow<'_, 'a>) -> Val<'a> {
             arms,
             otherwise,
         } => {
-            let form = ValueForm::of(expr, row.forms);
+            let form = ValueType::of(expr, row.forms);
             match case(subject.as_deref(), arms, row) {
                 Truth::Unknown => Val::Unknown,
                 Truth::True => {
                     let taken = arms
                         .iter()
-                        .find(|(when, _)| is_taken(subject.as_deref(), when, row) == Truth::True);
-                    taken.map_or(Val::Unknown, |(_, then)| chosen(then, form, row))
+                        .find(|(when, _)| matches_arm(subject.as_deref(), when, row) == Truth::True);
+                    taken.map_or(Val::Unknown, |(_, then)| evaluate_branch(then, form, row))
                 }
-                Truth::False | Truth::Null => otherwise.as_deref().map_or(Val::Null, |part| chosen(part, form, row)),
+                Truth::False | Truth::Null => otherwise
+                    .as_deref()
+                    .map_or(Val::Null, |part| evaluate_branch(part, form, row)),
             }
         }
         Expr::Json(..) => Val::Unknown,
@@ -197,12 +199,12 @@ fn case(subject: Option<&Expr>, arms: &[(Expr, Expr)], row: FilterRow<'_, '_>) -
     if let Some(subject) = subject {
         let parts: Vec<&Expr> = std::iter::once(subject).chain(arms.iter().map(|(when, _)| when)).collect();
         let values: Vec<Val<'_>> = parts.iter().map(|part| value(part, row)).collect();
-        if is_signed_and_unsigned(&values) || !ValueForm::is_each_by_itself(&parts, row.forms) {
+        if is_signed_and_unsigned(&values) || !ValueType::is_pairwise(&parts, row.forms) {
             return Truth::Unknown;
         }
     }
     for (when, _) in arms {
-        match is_taken(subject, when, row) {
+        match matches_arm(subject, when, row) {
             Truth::False | Truth::Null => {}
             decided => return decided,
         }
@@ -210,7 +212,7 @@ fn case(subject: Option<&Expr>, arms: &[(Expr, Expr)], row: FilterRow<'_, '_>) -
     Truth::False
 }
 
-fn is_taken(subject: Option<&Expr>, when: &Expr, row: FilterRow<'_, '_>) -> Truth {
+fn matches_arm(subject: Option<&Expr>, when: &Expr, row: FilterRow<'_, '_>) -> Truth {
     match subject {
         None => truth(when, row),
         Some(subject) => compare(Comparison::Equal, &value(subject, row), &value(when, row)),
@@ -218,11 +220,11 @@ fn is_taken(subject: Option<&Expr>, when: &Expr, row: FilterRow<'_, '_>) -> Trut
 }
 
 /// Evaluates the branch that a conditional expression selected. `form` is the common type of all branches.
-pub(crate) fn chosen<'a>(part: &'a Expr, form: ValueForm, row: FilterRow<'_, 'a>) -> Val<'a> {
+pub(crate) fn evaluate_branch<'a>(part: &'a Expr, form: ValueType, row: FilterRow<'_, 'a>) -> Val<'a> {
     match (form, value(part, row)) {
-        (ValueForm::Null | ValueForm::Integer | ValueForm::Literal(_) | ValueForm::Date | ValueForm::Time, found) => found,
-        (ValueForm::Text(collation, is_utf8), Val::Literal(text)) => Val::Text(text.as_bytes().into(), collation, is_utf8),
-        (ValueForm::Text(..), found) => found,
+        (ValueType::Null | ValueType::Integer | ValueType::Literal(_) | ValueType::Date | ValueType::Time, found) => found,
+        (ValueType::Text(collation, is_utf8), Val::Literal(text)) => Val::Text(text.as_bytes().into(), collation, is_utf8),
+        (ValueType::Text(..), found) => found,
         (_, Val::Null) => Val::Null,
         _ => Val::Unknown,
     }
@@ -234,7 +236,7 @@ pub(crate) fn compare(op: Comparison, a: &Val<'_>, b: &Val<'_>) -> Truth {
         (Val::Null, Val::Null) if op == Comparison::NullSafeEqual => return Truth::True,
         (Val::Null, _) | (_, Val::Null) if op == Comparison::NullSafeEqual => return Truth::False,
         (Val::Null, _) | (_, Val::Null) => return Truth::Null,
-        (a, b) => verdict(a, b),
+        (a, b) => compare_values(a, b),
     };
     match (verdict, op) {
         (None, _) => Truth::Unknown,
@@ -252,7 +254,7 @@ pub(crate) fn compare(op: Comparison, a: &Val<'_>, b: &Val<'_>) -> Truth {
     }
 }
 
-fn verdict(a: &Val<'_>, b: &Val<'_>) -> Option<TextOrder> {
+fn compare_values(a: &Val<'_>, b: &Val<'_>) -> Option<TextOrder> {
     let order = match (a, b) {
         (Val::Exact(a), Val::Exact(b)) => exact_order(a, b),
         (Val::Double(a), Val::Double(b)) => a.partial_cmp(b),

@@ -9,7 +9,7 @@ use crate::core::filter::text_order::Collation;
 
 /// The static type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ValueForm {
+pub(crate) enum ValueType {
     /// The literal `NULL`, which is compatible with every type.
     Null,
     /// A signed integer.
@@ -27,7 +27,7 @@ pub(crate) enum ValueForm {
     Other,
 }
 
-impl ValueForm {
+impl ValueType {
     /// Returns the type of an expression. `columns` holds the types of the filter's columns.
     pub(crate) fn of(expr: &Expr, columns: &[Self]) -> Self {
         match expr {
@@ -52,18 +52,18 @@ impl ValueForm {
                 _ => Self::Number,
             },
             Expr::Negative(_) => Self::Number,
-            Expr::Call(name, arguments) => Self::of_call(name, arguments, columns),
+            Expr::Call(name, arguments) => Self::from_call(name, arguments, columns),
             Expr::Case { arms, otherwise, .. } => {
-                Self::joined(arms.iter().map(|(_, then)| then).chain(otherwise.as_deref()), columns)
+                Self::common_type(arms.iter().map(|(_, then)| then).chain(otherwise.as_deref()), columns)
             }
         }
     }
 
-    fn of_call(name: &str, arguments: &[Expr], columns: &[Self]) -> Self {
+    fn from_call(name: &str, arguments: &[Expr], columns: &[Self]) -> Self {
         let first = || arguments.first().map_or(Self::Other, |first| Self::of(first, columns));
         match name {
-            "IF" => Self::joined(arguments.iter().skip(1), columns),
-            "COALESCE" | "IFNULL" => Self::joined(arguments.iter(), columns),
+            "IF" => Self::common_type(arguments.iter().skip(1), columns),
+            "COALESCE" | "IFNULL" => Self::common_type(arguments.iter(), columns),
             "ABS" | "CEILING" | "FLOOR" | "MOD" | "SIGN" | "GREATEST" | "LEAST" | "NULLIF" | "ROUND" => {
                 let is_integer = arguments.iter().all(|part| Self::of(part, columns) == Self::Integer);
                 match (name, first()) {
@@ -85,7 +85,7 @@ impl ValueForm {
     }
 
     /// Returns the common type of several expressions, one of which is selected for each row.
-    pub(crate) fn joined<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
+    pub(crate) fn common_type<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
         let joined = parts
             .map(|part| Self::of(part, columns))
             .reduce(|one, other| match (one, other) {
@@ -106,7 +106,7 @@ impl ValueForm {
 
     /// Whether an `IN` or `BETWEEN` over these expressions can be evaluated as separate comparisons of two values. The server
     /// uses one collation for all of them, so this is false if they include text with different or unknown collations.
-    pub(crate) fn is_each_by_itself(parts: &[&Expr], columns: &[Self]) -> bool {
+    pub(crate) fn is_pairwise(parts: &[&Expr], columns: &[Self]) -> bool {
         let mut ruling = None;
         parts.iter().all(|part| match Self::of(part, columns) {
             Self::SomeText => false,

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use crate::core::filter::evaluate::Val;
 use crate::core::filter::expr::{Exact, Expr, name_sql, text_sql};
-use crate::core::filter::form::ValueForm;
-use crate::core::filter::temporal::{moment, time_micros, timestamp};
+use crate::core::filter::form::ValueType;
+use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::type_check::Class;
 use crate::core::json::json_path::JsonPath;
@@ -21,7 +21,7 @@ pub(crate) struct Input {
     pub at: usize,
     pub name: String,
     kind: ColumnKind,
-    take: Take,
+    take: Extraction,
     /// The column definition that describes this input when its value is sent to the server as a constant.
     pub constant: Column,
     collation: Collation,
@@ -29,7 +29,7 @@ pub(crate) struct Input {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Take {
+enum Extraction {
     Whole,
     /// `FIND_IN_SET(member, set)`. Holds the member and its 1-based position in the `SET` definition. The function returns that
     /// position if the row's value contains the member.
@@ -52,7 +52,7 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// The table lacks one of the columns.
-    pub(crate) fn of(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
+    pub(crate) fn new(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
         let find = |name: &String| {
             let same = |column: &Column| column.name.to_lowercase() == name.to_lowercase();
             table
@@ -75,16 +75,18 @@ impl<'a> Inputs<'a> {
     /// The expression extracts something that the column does not have.
     pub(crate) fn bind(&mut self, expr: &mut Expr) -> Result<(), String> {
         let found = match expr {
-            Expr::Column(at) => Some((self.names[*at], Take::Whole)),
+            Expr::Column(at) => Some((self.names[*at], Extraction::Whole)),
             Expr::Json(column, path) => match **column {
-                Expr::Column(at) if self.column(at).kind == ColumnKind::Json => Some((self.names[at], Take::Json(path.clone()))),
+                Expr::Column(at) if self.column(at).kind == ColumnKind::Json => {
+                    Some((self.names[at], Extraction::Json(path.clone())))
+                }
                 _ => None,
             },
             Expr::Call(name, arguments) => match (name.as_str(), &mut arguments[..]) {
                 ("FIND_IN_SET", [text, Expr::Column(at)]) => self.member(text, *at)?,
                 ("CRC32", [argument]) => {
-                    if let Some(at) = self.number_to_sum(argument) {
-                        *argument = self.input(at, Take::Digits);
+                    if let Some(at) = self.crc32_column(argument) {
+                        *argument = self.input(at, Extraction::Digits);
                         return Ok(());
                     }
                     None
@@ -106,7 +108,7 @@ impl<'a> Inputs<'a> {
 
     /// Binds `FIND_IN_SET` on a `SET` column. The server looks up the member's position once, instead of comparing each value by
     /// collation.
-    fn member(&self, text: &Expr, name: usize) -> Result<Option<(usize, Take)>, String> {
+    fn member(&self, text: &Expr, name: usize) -> Result<Option<(usize, Extraction)>, String> {
         let column = self.column(name);
         let ColumnKind::Set { members } = &column.kind else {
             return Ok(None);
@@ -128,22 +130,22 @@ impl<'a> Inputs<'a> {
                 column.name
             )
         })?;
-        Ok(Some((self.names[name], Take::Member(wanted.clone(), number))))
+        Ok(Some((self.names[name], Extraction::Member(wanted.clone(), number))))
     }
 
     /// Returns the ordinal of the integer column that is passed to `CRC32`, which hashes its decimal digits.
-    fn number_to_sum(&self, argument: &Expr) -> Option<usize> {
+    fn crc32_column(&self, argument: &Expr) -> Option<usize> {
         let Expr::Column(name) = argument else { return None };
         let column = self.column(*name);
         let is_plain = matches!(column.kind, ColumnKind::Int { .. }) && !is_zero_filled(&column.name, &self.table.create_sql);
         is_plain.then(|| self.names[*name])
     }
 
-    fn input(&mut self, at: usize, take: Take) -> Expr {
+    fn input(&mut self, at: usize, take: Extraction) -> Expr {
         let known = self.all.iter().position(|input| input.at == at && input.take == take);
         Expr::Column(known.unwrap_or_else(|| {
             let column = &self.table.columns[at];
-            self.all.push(Input::of(at, column, take, self.all.len()));
+            self.all.push(Input::new(at, column, take, self.all.len()));
             self.all.len() - 1
         }))
     }
@@ -165,18 +167,18 @@ fn is_zero_filled(name: &str, create_sql: &str) -> bool {
 }
 
 impl Input {
-    fn of(at: usize, column: &Column, take: Take, number: usize) -> Self {
+    fn new(at: usize, column: &Column, take: Extraction, number: usize) -> Self {
         let text = |collation: &str| (Some("utf8mb4".to_owned()), Some(collation.to_owned()));
         let (kind, (charset, collation)) = match &take {
-            Take::Whole => (column.kind.clone(), (column.charset.clone(), column.collation.clone())),
-            Take::Member(..) => (
+            Extraction::Whole => (column.kind.clone(), (column.charset.clone(), column.collation.clone())),
+            Extraction::Member(..) => (
                 ColumnKind::Int {
                     bytes: 8,
                     unsigned: false,
                 },
                 (None, None),
             ),
-            Take::Json(_) | Take::Digits => (ColumnKind::Text { length_bytes: 4 }, text("utf8mb4_bin")),
+            Extraction::Json(_) | Extraction::Digits => (ColumnKind::Text { length_bytes: 4 }, text("utf8mb4_bin")),
         };
         let constant = Column {
             charset,
@@ -197,32 +199,32 @@ impl Input {
     pub(crate) fn sql(&self) -> String {
         let name = name_sql(&self.name);
         match &self.take {
-            Take::Whole | Take::Digits => name,
-            Take::Member(text, _) => format!("FIND_IN_SET({}, {name})", text_sql(text)),
-            Take::Json(path) => format!("JSON_UNQUOTE(JSON_EXTRACT({name}, {}))", text_sql(path.text())),
+            Extraction::Whole | Extraction::Digits => name,
+            Extraction::Member(text, _) => format!("FIND_IN_SET({}, {name})", text_sql(text)),
+            Extraction::Json(path) => format!("JSON_UNQUOTE(JSON_EXTRACT({name}, {}))", text_sql(path.text())),
         }
     }
 
     /// Returns the input's class, which determines the operations that it supports.
     pub(crate) fn class(&self) -> Class {
         match self.take {
-            Take::Json(_) => Class::JsonText,
+            Extraction::Json(_) => Class::JsonText,
             _ => Class::of(&self.constant.kind),
         }
     }
 
     /// Returns the input's static type.
-    pub(crate) fn form(&self) -> ValueForm {
+    pub(crate) fn form(&self) -> ValueType {
         use ColumnKind as K;
         match &self.constant.kind {
-            K::Int { unsigned: false, .. } => ValueForm::Integer,
-            K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. } | K::Year => ValueForm::Number,
-            K::Date | K::DateTime { .. } | K::Timestamp { .. } => ValueForm::Date,
-            K::Time { .. } => ValueForm::Time,
+            K::Int { unsigned: false, .. } => ValueType::Integer,
+            K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. } | K::Year => ValueType::Number,
+            K::Date | K::DateTime { .. } | K::Timestamp { .. } => ValueType::Date,
+            K::Time { .. } => ValueType::Time,
             K::Char { .. } | K::VarChar { .. } | K::Text { .. } | K::Enum { .. } | K::Set { .. } => {
-                ValueForm::Text(self.collation, self.is_utf8)
+                ValueType::Text(self.collation, self.is_utf8)
             }
-            K::Binary { .. } | K::VarBinary { .. } | K::Blob { .. } | K::Json | K::Geometry | K::Vector => ValueForm::Other,
+            K::Binary { .. } | K::VarBinary { .. } | K::Blob { .. } | K::Json | K::Geometry | K::Vector => ValueType::Other,
         }
     }
 
@@ -231,10 +233,10 @@ impl Input {
     pub(crate) fn constant(&self, raw: Option<&[u8]>) -> Option<Vec<u8>> {
         let raw = raw?;
         match &self.take {
-            Take::Whole => Some(raw.to_vec()),
-            Take::Member(_, number) => Some(self.member(raw, *number).to_le_bytes().to_vec()),
-            Take::Json(path) => path.text_in(raw).ok()?,
-            Take::Digits => match Value::decode(&self.kind, raw) {
+            Extraction::Whole => Some(raw.to_vec()),
+            Extraction::Member(_, number) => Some(self.member(raw, *number).to_le_bytes().to_vec()),
+            Extraction::Json(path) => path.extract_text(raw).ok()?,
+            Extraction::Digits => match Value::decode(&self.kind, raw) {
                 Ok(Value::Int(value)) => Some(value.to_string().into_bytes()),
                 Ok(Value::UInt(value)) => Some(value.to_string().into_bytes()),
                 _ => None,
@@ -260,9 +262,9 @@ impl Input {
             })
         };
         match &self.take {
-            Take::Whole => {}
-            Take::Member(_, number) => return whole(self.member(raw, *number).into(), false),
-            Take::Json(_) | Take::Digits => {
+            Extraction::Whole => {}
+            Extraction::Member(_, number) => return whole(self.member(raw, *number).into(), false),
+            Extraction::Json(_) | Extraction::Digits => {
                 let text = self.constant(Some(raw));
                 return text.map_or(Val::Null, |text| Val::Text(text.into(), self.collation, true));
             }
@@ -273,7 +275,7 @@ impl Input {
             (_, Ok(Value::Decimal(text))) => decimal(&text),
             (_, Ok(Value::Float(value))) => Val::Double(f64::from(value)),
             (_, Ok(Value::Double(value))) => Val::Double(value),
-            (_, Ok(Value::Date(value) | Value::DateTime(value))) => Val::Date(moment(&value)),
+            (_, Ok(Value::Date(value) | Value::DateTime(value))) => Val::Date(date_time_parts(&value)),
             (_, Ok(Value::Timestamp { seconds, micros })) => Val::Date(timestamp(seconds, micros)),
             (_, Ok(Value::Time(value))) => Val::Time(time_micros(&value)),
             (_, Ok(Value::Year(year))) => Val::Year(year),

@@ -83,20 +83,20 @@ impl Parser {
             return Err(self.unexpected("OR or CONCAT(…), because the meaning of `||` depends on sql_mode"));
         }
         self.depth -= 1;
-        Ok(one_or(parts, Expr::Or))
+        Ok(single_or(parts, Expr::Or))
     }
 
     fn xor(&mut self) -> Parse {
         let mut left = self.and()?;
         while self.word("XOR") {
-            self.link()?;
+            self.count_operator()?;
             left = Expr::Xor(Box::new(left), Box::new(self.and()?));
         }
         Ok(left)
     }
 
     /// Counts an operator that makes the tree deeper. Fails if the whole filter has more than `CHAIN_MAX` of them.
-    pub(crate) fn link(&mut self) -> Result<(), ParseError> {
+    pub(crate) fn count_operator(&mut self) -> Result<(), ParseError> {
         self.chain += 1;
         if self.chain > CHAIN_MAX {
             return Err(self.unexpected(&format!("at most {CHAIN_MAX} operators other than AND and OR")));
@@ -109,7 +109,7 @@ impl Parser {
         while self.word("AND") || self.symbol("&&") {
             parts.push(self.not()?);
         }
-        Ok(one_or(parts, Expr::And))
+        Ok(single_or(parts, Expr::And))
     }
 
     fn not(&mut self) -> Parse {
@@ -135,14 +135,14 @@ impl Parser {
                 if !self.word("NULL") {
                     return Err(self.unexpected("NULL"));
                 }
-                self.link()?;
+                self.count_operator()?;
                 left = maybe_not(is_not, Expr::IsNull(Box::new(left)));
                 continue;
             }
             let Some(op) = self.comparison_operator() else {
                 return Ok(left);
             };
-            self.link()?;
+            self.count_operator()?;
             let right = self.predicate()?;
             left = Expr::Compare(op, Box::new(left), Box::new(right));
         }
@@ -205,7 +205,7 @@ impl Parser {
             } else {
                 return Ok(left);
             };
-            self.link()?;
+            self.count_operator()?;
             let right = self.product()?;
             left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
         }
@@ -225,7 +225,7 @@ impl Parser {
             } else {
                 return Ok(left);
             };
-            self.link()?;
+            self.count_operator()?;
             let right = self.sign()?;
             left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
         }
@@ -269,7 +269,7 @@ impl Parser {
                 self.expect(")")?;
                 Ok(inner)
             }
-            FilterToken::Word(word) => self.named(&word),
+            FilterToken::Word(word) => self.word_expression(&word),
             FilterToken::Symbol(_) => {
                 self.at -= 1;
                 Err(self.unexpected("a value"))
@@ -348,7 +348,7 @@ impl Parser {
     }
 }
 
-fn one_or(mut parts: Vec<Expr>, many: impl Fn(Vec<Expr>) -> Expr) -> Expr {
+fn single_or(mut parts: Vec<Expr>, many: impl Fn(Vec<Expr>) -> Expr) -> Expr {
     match parts.len() {
         1 => parts.remove(0),
         _ => many(parts),
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn precedence_is_that_of_the_server() {
+    fn precedence_matches_server() {
         for (text, expected) in [
             (
                 "a = 1 OR b = 2 AND NOT c = 3",
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_outside_of_the_part_is_refused_with_its_place() {
+    fn unsupported_syntax_is_reported_with_position() {
         for (text, at) in [
             ("", 1),
             ("id <", 5),
@@ -443,7 +443,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_makes_it_panic(text in "[a-z0-9 ()'`\"\\\\=<>.,+*%x-]{0,60}") {
+        fn arbitrary_text_never_panics(text in "[a-z0-9 ()'`\"\\\\=<>.,+*%x-]{0,60}") {
             let _ = parse(&text);
         }
     }

@@ -7,7 +7,7 @@
 use crate::core::filter::collation;
 use crate::core::filter::evaluate::{self, Truth, Val, truth};
 use crate::core::filter::expr::{Expr, name_sql};
-use crate::core::filter::form::ValueForm;
+use crate::core::filter::form::ValueType;
 use crate::core::filter::input::{Input, Inputs};
 use crate::core::filter::parse::parse;
 use crate::core::filter::type_check::check;
@@ -24,7 +24,7 @@ pub struct RowFilter {
     expr: Expr,
     layout: RowLayout,
     inputs: Vec<Input>,
-    forms: Vec<ValueForm>,
+    forms: Vec<ValueType>,
 }
 
 impl RowFilter {
@@ -32,10 +32,10 @@ impl RowFilter {
     ///
     /// # Errors
     /// The filter has a syntax error, references a missing column, or contains an ambiguous comparison.
-    pub fn of(text: &str, table: &TableSchema) -> Result<Self, String> {
+    pub fn new(text: &str, table: &TableSchema) -> Result<Self, String> {
         let parsed = parse(text).map_err(|error| error.to_string())?;
         let mut expr = parsed.expr;
-        let mut inputs = Inputs::of(&parsed.names, table)?;
+        let mut inputs = Inputs::new(&parsed.names, table)?;
         inputs.bind(&mut expr)?;
         let inputs = inputs.all;
         let classes: Vec<_> = inputs.iter().map(Input::class).collect();
@@ -81,7 +81,7 @@ impl RowFilter {
     ///
     /// # Errors
     /// The row does not match the table's definition.
-    pub fn decides(&self, row: &Row) -> Result<Option<bool>, RowError> {
+    pub fn evaluate(&self, row: &Row) -> Result<Option<bool>, RowError> {
         let mut raw = Vec::with_capacity(self.layout.columns());
         self.layout.split(&row.0, &mut raw)?;
         let values: Vec<Val<'_>> = self.inputs.iter().map(|input| input.value(raw[input.at])).collect();

@@ -82,7 +82,7 @@ fn parts(text: &str, separator: char, digits: [usize; 3]) -> Option<[u16; 3]> {
     found.next().is_none().then_some(all)
 }
 
-pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
+pub(crate) fn date_time_parts(value: &DateTimeValue) -> DateTimeParts {
     (
         value.year,
         value.month,
@@ -96,7 +96,7 @@ pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
 
 /// Converts a `TIMESTAMP` to its components in UTC. A `seconds` of 0 is the zero date.
 pub(crate) fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
-    moment(&DateTimeValue::from_timestamp(seconds, micros))
+    date_time_parts(&DateTimeValue::from_timestamp(seconds, micros))
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_forms_are_dates_and_others_are_not() {
+    fn parses_only_complete_dates() {
         assert_eq!(parse_date_time("2024-02-29"), Some((2024, 2, 29, 0, 0, 0, 0)));
         assert_eq!(
             parse_date_time("1970-01-01 23:59:59.5"),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_times_are_times_and_others_are_not() {
+    fn parses_only_complete_times() {
         assert_eq!(parse_time("-01:00:00.5"), Some(-3_600_500_000));
         assert_eq!(parse_time("838:59:59"), Some(3_020_399_000_000));
         for text in [

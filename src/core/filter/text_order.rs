@@ -11,14 +11,14 @@ pub(crate) enum Collation {
     /// Compares code points, with the shorter string padded with spaces (`PAD SPACE`).
     PaddedBytes,
     /// Case-insensitive. Only ASCII text is compared locally.
-    AsciiWithoutCase,
+    AsciiCaseInsensitive,
     /// Only the server can compare strings in this collation.
     Unknown,
 }
 
 /// Collations that sort ASCII digits and letters as `0 … 9 A … Z`, ignoring case, with no contractions or expansions among them.
 /// `tests/filters/rows.rs` checks this against the server.
-const WITHOUT_CASE: [&str; 10] = [
+const CASE_INSENSITIVE: [&str; 10] = [
     "utf8mb4_0900_ai_ci",
     "utf8mb4_general_ci",
     "utf8mb4_unicode_ci",
@@ -36,7 +36,7 @@ impl Collation {
         match name {
             "binary" | "utf8mb4_0900_bin" => Self::Bytes,
             "utf8mb4_bin" | "utf8mb3_bin" | "utf8_bin" | "latin1_bin" | "ascii_bin" => Self::PaddedBytes,
-            _ if WITHOUT_CASE.contains(&name) => Self::AsciiWithoutCase,
+            _ if CASE_INSENSITIVE.contains(&name) => Self::AsciiCaseInsensitive,
             _ => Self::Unknown,
         }
     }
@@ -48,14 +48,14 @@ impl Collation {
             // Trimming trailing spaces is equivalent to padding with spaces only if there are no control characters, which sort
             // before a space.
             Self::PaddedBytes if is_plain(a) && is_plain(b) => Some(TextOrder::Order(trimmed(a).cmp(trimmed(b)))),
-            Self::AsciiWithoutCase if is_alphanumeric(a) && is_alphanumeric(b) => {
+            Self::AsciiCaseInsensitive if is_alphanumeric(a) && is_alphanumeric(b) => {
                 Some(TextOrder::Order(a.to_ascii_lowercase().cmp(&b.to_ascii_lowercase())))
             }
-            Self::AsciiWithoutCase if is_visible(a) && is_visible(b) => match a.eq_ignore_ascii_case(b) {
+            Self::AsciiCaseInsensitive if is_visible(a) && is_visible(b) => match a.eq_ignore_ascii_case(b) {
                 true => Some(TextOrder::Order(Ordering::Equal)),
                 false => Some(TextOrder::Different),
             },
-            Self::PaddedBytes | Self::AsciiWithoutCase | Self::Unknown => None,
+            Self::PaddedBytes | Self::AsciiCaseInsensitive | Self::Unknown => None,
         }
     }
 
@@ -63,11 +63,11 @@ impl Collation {
     pub(crate) fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
         let is_known = match self {
             Self::Bytes | Self::PaddedBytes => text.is_ascii() && pattern.is_ascii(),
-            Self::AsciiWithoutCase => text.iter().all(is_graphic_or_space) && pattern.iter().all(is_graphic_or_space),
+            Self::AsciiCaseInsensitive => text.iter().all(is_graphic_or_space) && pattern.iter().all(is_graphic_or_space),
             Self::Unknown => false,
         };
         let fold = |byte: u8| match self {
-            Self::AsciiWithoutCase => byte.to_ascii_lowercase(),
+            Self::AsciiCaseInsensitive => byte.to_ascii_lowercase(),
             _ => byte,
         };
         is_known.then(|| matches(&parts(pattern), text, &fold))

@@ -73,17 +73,17 @@ impl Reader {
         self.characters.get(self.at).copied()
     }
 
-    fn after(&self) -> Option<char> {
+    fn peek_second(&self) -> Option<char> {
         self.characters.get(self.at + 1).copied()
     }
 
     fn token(&mut self, first: char) -> Result<FilterToken, ParseError> {
         match first {
-            'x' | 'X' if self.after() == Some('\'') => self.bytes(),
+            'x' | 'X' if self.peek_second() == Some('\'') => self.bytes(),
             '\'' | '"' => self.text(first).map(FilterToken::Text),
             '`' => self.text(first).map(FilterToken::Quoted),
             '0'..='9' => self.number(),
-            '.' if self.after().is_some_and(|c| c.is_ascii_digit()) => self.number(),
+            '.' if self.peek_second().is_some_and(|c| c.is_ascii_digit()) => self.number(),
             _ if is_name(first) => Ok(FilterToken::Word(self.run(is_name))),
             _ => self.sign(first),
         }

@@ -126,7 +126,7 @@ pub const FUNCTIONS: [Function; 38] = [
     function("SECOND", (1, 1), DATE, NUMBER),
 ];
 /// Functions that return one of their arguments, and so also accept dates and times.
-const CHOOSERS: [&str; 3] = ["IF", "COALESCE", "IFNULL"];
+const CONDITIONALS: [&str; 3] = ["IF", "COALESCE", "IFNULL"];
 
 /// Type-checks a filter. `columns` holds the classes of the columns that it references.
 ///
@@ -150,9 +150,9 @@ fn class(expr: &Expr, columns: &[Class]) -> Result<Class, String> {
         Expr::And(parts) | Expr::Or(parts) => parts.iter().try_for_each(condition).map(|()| Class::Number),
         Expr::Not(part) => condition(part).map(|()| Class::Number),
         Expr::IsNull(part) => class(part, columns).map(|_| Class::Number),
-        Expr::Compare(_, a, b) => compared(a, &[b], columns),
-        Expr::In(part, items) => compared(part, &items.iter().collect::<Vec<_>>(), columns),
-        Expr::Between(part, low, high) => compared(part, &[low, high], columns),
+        Expr::Compare(_, a, b) => check_comparable(a, &[b], columns),
+        Expr::In(part, items) => check_comparable(part, &items.iter().collect::<Vec<_>>(), columns),
+        Expr::Between(part, low, high) => check_comparable(part, &[low, high], columns),
         Expr::Xor(a, b) => condition(a).and_then(|()| condition(b)).map(|()| Class::Number),
         Expr::Like(part, pattern) => {
             let found = class(part, columns)?;
@@ -175,16 +175,18 @@ fn class(expr: &Expr, columns: &[Class]) -> Result<Class, String> {
         } => {
             match subject {
                 None => arms.iter().try_for_each(|(when, _)| condition(when))?,
-                Some(subject) => subjected(subject, arms, columns)?,
+                Some(subject) => check_simple_case(subject, arms, columns)?,
             }
             let mut results = arms.iter().map(|(_, then)| then).chain(otherwise.as_deref());
-            results.try_fold(Class::Null, |common, result| joined("CASE", common, class(result, columns)?))
+            results.try_fold(Class::Null, |common, result| {
+                common_class("CASE", common, class(result, columns)?)
+            })
         }
     }
 }
 
 /// Checks `CASE subject WHEN …`. Dates are rejected, because the server would compare them as strings.
-fn subjected(subject: &Expr, arms: &[(Expr, Expr)], columns: &[Class]) -> Result<(), String> {
+fn check_simple_case(subject: &Expr, arms: &[(Expr, Expr)], columns: &[Class]) -> Result<(), String> {
     let found = class(subject, columns)?;
     if !matches!(
         found,
@@ -192,11 +194,11 @@ fn subjected(subject: &Expr, arms: &[(Expr, Expr)], columns: &[Class]) -> Result
     ) {
         return Err(format!("CASE on {} is not supported: use CASE WHEN … = … THEN", found.word()));
     }
-    compared(subject, &arms.iter().map(|(when, _)| when).collect::<Vec<_>>(), columns).map(|_| ())
+    check_comparable(subject, &arms.iter().map(|(when, _)| when).collect::<Vec<_>>(), columns).map(|_| ())
 }
 
 /// Returns the common class of two alternative values, such as the branches of an `IF`.
-fn joined(name: &str, common: Class, found: Class) -> Result<Class, String> {
+fn common_class(name: &str, common: Class, found: Class) -> Result<Class, String> {
     match (common, found) {
         (common, Class::Null) => Ok(common),
         (Class::Null, Class::Number | Class::Text | Class::Date | Class::Time) => Ok(found),
@@ -214,7 +216,7 @@ fn number(part: &Expr, operator: &str, columns: &[Class]) -> Result<Class, Strin
 }
 
 /// Checks that MySQL can compare `first` with each of `others` without implicitly converting column values.
-fn compared(first: &Expr, others: &[&Expr], columns: &[Class]) -> Result<Class, String> {
+fn check_comparable(first: &Expr, others: &[&Expr], columns: &[Class]) -> Result<Class, String> {
     let left = class(first, columns)?;
     for other in others {
         let right = class(other, columns)?;
@@ -288,14 +290,14 @@ fn call(name: &str, arguments: &[Expr], columns: &[Class]) -> Result<Class, Stri
             arguments.len()
         ));
     }
-    if CHOOSERS.contains(&name) {
+    if CONDITIONALS.contains(&name) {
         let values = match (name, arguments) {
             ("IF", [condition, values @ ..]) => check(condition, columns).map(|()| values)?,
             _ => arguments,
         };
-        return values
-            .iter()
-            .try_fold(Class::Null, |common, value| joined(name, common, class(value, columns)?));
+        return values.iter().try_fold(Class::Null, |common, value| {
+            common_class(name, common, class(value, columns)?)
+        });
     }
     let mut common = Class::Null;
     for (at, argument) in arguments.iter().enumerate() {

@@ -49,7 +49,7 @@ const RESERVED: [&str; 24] = [
 
 impl Parser {
     /// Parses the value that starts with `word`, an unquoted word that was just consumed.
-    pub(crate) fn named(&mut self, word: &str) -> Parse {
+    pub(crate) fn word_expression(&mut self, word: &str) -> Parse {
         let upper = word.to_ascii_uppercase();
         let truth = |value| {
             Expr::Number(Exact {
@@ -93,7 +93,7 @@ impl Parser {
         let subject = if is_next_when { None } else { Some(Box::new(self.or()?)) };
         let mut arms = Vec::new();
         while self.word("WHEN") {
-            self.link()?;
+            self.count_operator()?;
             let when = self.or()?;
             if !self.word("THEN") {
                 return Err(self.unexpected("THEN"));

@@ -98,7 +98,7 @@ impl Envelope for CanalEnvelope {
             DataOperation::Update { .. } => "UPDATE",
             DataOperation::Delete { .. } => "DELETE",
         };
-        write_ending(table.name(), source, kind, json.raw("}"));
+        write_trailer(table.name(), source, kind, json.raw("}"));
         Ok(())
     }
 
@@ -137,7 +137,7 @@ fn ddl_record(table: &RecordTable, kind: DdlKind, sql: &str, source: &RecordSour
     write_origin(table.name(), source, gtid, json.raw("{").null_member("data"));
     json.member("isDdl", true).null_member("mysqlType").null_member("old");
     json.null_member("pkNames").member("sql", sql).null_member("sqlType");
-    write_ending(table.name(), source, kind, &mut json);
+    write_trailer(table.name(), source, kind, &mut json);
     table.control_record(None, json)
 }
 
@@ -151,7 +151,7 @@ fn write_origin(table: &TableName, source: &RecordSource<'_>, gtid: Option<impl 
     json.member("id", 0);
 }
 
-fn write_ending(table: &TableName, source: &RecordSource<'_>, kind: &str, json: &mut JsonWriter) {
+fn write_trailer(table: &TableName, source: &RecordSource<'_>, kind: &str, json: &mut JsonWriter) {
     json.member("table", &table.table).member("ts", source.now_us / 1000);
     json.member("type", kind).raw("}");
 }

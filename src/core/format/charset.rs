@@ -64,7 +64,7 @@ impl Charset {
     }
 
     /// Removes an incomplete character from the end of truncated text.
-    pub(crate) fn whole_characters(self, bytes: &[u8]) -> &[u8] {
+    pub(crate) fn trim_partial_char(self, bytes: &[u8]) -> &[u8] {
         let mut prefixes = (0..=bytes.len()).rev().take(CHARACTER_BYTES_MAX).map(|end| &bytes[..end]);
         prefixes
             .find(|prefix| !self.decode(prefix).ends_with(char::REPLACEMENT_CHARACTER))
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_between_its_characters() {
+    fn truncates_at_character_boundary() {
         let texts: [(&str, &[u8]); 4] = [
             ("utf8mb4", b"\xe4\xb8\xad\xf0\x9f\x98"),
             ("gbk", b"\xd6\xd0\xce"),
@@ -86,12 +86,12 @@ mod tests {
         ];
         for (charset, bytes) in texts {
             let known = Charset::named(charset).unwrap();
-            assert_eq!(known.decode(known.whole_characters(bytes)), "中", "{charset}");
+            assert_eq!(known.decode(known.trim_partial_char(bytes)), "中", "{charset}");
         }
     }
 
     #[test]
-    fn the_documented_character_sets_are_known() {
+    fn documented_character_sets_are_known() {
         let names = "utf8 utf8mb3 ascii ucs2 utf16le latin1 latin2 latin5 latin7 cp1250 cp1251 cp1256 cp1257 cp866 koi8r koi8u \
                      greek hebrew tis620 macroman gb2312 gb18030 big5 sjis cp932 ujis eucjpms euckr";
         assert_eq!(names.split(' ').find(|name| Charset::named(name).is_none()), None);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 
-use crate::core::filter::temporal::{moment, time_micros, timestamp};
+use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
 use crate::core::format::charset::{Charset, DEVIATIONS};
 use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::core::format::error::FormatError;
@@ -76,7 +76,7 @@ impl RecordColumn {
         Ok(Self {
             column: column.clone(),
             declaration,
-            json_name: JsonWriter::of(&column.name),
+            json_name: JsonWriter::new(&column.name),
             charset,
         })
     }
@@ -123,9 +123,9 @@ impl RecordColumn {
             (Value::Float(number), _) => Datum::Float(number),
             (Value::Double(number), _) => Datum::Double(number),
             (Value::Year(year), _) => Datum::Year(year),
-            (Value::Date(date), _) => temporal(TemporalValue::new(TemporalKind::Date, moment(&date))),
+            (Value::Date(date), _) => temporal(TemporalValue::new(TemporalKind::Date, date_time_parts(&date))),
             (Value::Time(time), _) => temporal(TemporalValue::time(time_micros(&time))),
-            (Value::DateTime(value), _) => temporal(TemporalValue::new(TemporalKind::DateTime, moment(&value))),
+            (Value::DateTime(value), _) => temporal(TemporalValue::new(TemporalKind::DateTime, date_time_parts(&value))),
             (Value::Timestamp { seconds, micros }, _) => {
                 temporal(TemporalValue::new(TemporalKind::Timestamp, timestamp(seconds, micros)))
             }
@@ -163,11 +163,11 @@ impl RecordColumn {
     }
 
     /// Truncates a value that is longer than `bytes_max`. Returns `None` if values of this type cannot be truncated.
-    pub(crate) fn beginning<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
+    pub(crate) fn truncate<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
         let beginning = raw.get(..bytes_max)?;
         match self.kind() {
             ColumnKind::VarBinary { .. } | ColumnKind::Blob { .. } => Some(beginning),
-            kind => is_text(kind).then(|| self.charset.whole_characters(beginning)),
+            kind => is_text(kind).then(|| self.charset.trim_partial_char(beginning)),
         }
     }
 

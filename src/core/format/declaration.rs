@@ -17,7 +17,7 @@ pub(super) struct TableDeclaration {
 }
 
 impl TableDeclaration {
-    pub(crate) fn of(table: &TableSchema) -> Self {
+    pub(crate) fn new(table: &TableSchema) -> Self {
         let (lines, options) = split_definition(&table.create_sql).unwrap_or_default();
         let named = lines
             .into_iter()
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keywords_in_texts_and_expressions_mean_nothing() {
+    fn ignores_keywords_in_strings_and_expressions() {
         let found = ColumnDeclaration::parse(" enum('a,1,) unsigned') DEFAULT (cast('1' as unsigned )) COMMENT 'DEFAULT ''x'''");
         assert_eq!(found.full_type, "enum('a,1,) unsigned')");
         assert_eq!((found.length, found.scale, found.default), (None, None, None));

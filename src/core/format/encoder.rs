@@ -8,7 +8,7 @@ use crate::core::format::debezium::envelope::DebeziumEnvelope;
 use crate::core::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::core::format::error::FormatError;
 use crate::core::format::maxwell::MaxwellEnvelope;
-use crate::core::format::record::{ChunkPlace, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
+use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::core::format::row_writer::RowRecordWriter;
 use crate::core::format::spec::{RecordFormat, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
@@ -43,7 +43,7 @@ impl Encoder {
             RecordFormat::MaxwellJson => Box::new(MaxwellEnvelope::new(&spec.maxwell, &tables)),
         };
         for table in tables.iter().filter(|table| format.has_keyless_records(table)) {
-            topics.note_keyless_records(table.topic());
+            topics.record_keyless_records(table.topic());
         }
         let rows = RowRecordWriter::new(spec.oversized);
         Ok(Self {
@@ -142,7 +142,7 @@ impl Encoder {
         let all = &self.tables;
         let copied = &tables.iter().map(|id| table_of(all, *id)).collect::<Result<Vec<_>, _>>()?;
         self.output
-            .control(ControlEvent::CopyBegins { copied, all }, &source.of_copy(), out)
+            .control(ControlEvent::CopyBegins { copied, all }, &source.for_copy(), out)
     }
 
     /// Appends the records of copied rows.
@@ -153,18 +153,18 @@ impl Encoder {
         &mut self,
         table: SchemaId,
         rows: &[Row],
-        place: ChunkPlace,
+        place: ChunkPosition,
         source: &RecordSource<'_>,
         out: &mut Vec<Record>,
     ) -> Result<(), FormatError> {
-        let (table, source) = (table_of(&self.tables, table)?, &source.of_copy());
+        let (table, source) = (table_of(&self.tables, table)?, &source.for_copy());
         if place.is_first_of_table {
             self.output.control(ControlEvent::FirstChunk(table), source, out)?;
         }
         for (at, row) in rows.iter().enumerate() {
             let event = DataEvent {
                 table,
-                operation: DataOperation::Read(place.of_row(at, rows.len())),
+                operation: DataOperation::Read(place.for_row(at, rows.len())),
                 row: &table.split(row)?,
                 source,
                 order: None,
@@ -193,7 +193,7 @@ impl Encoder {
         });
         let tables: Vec<_> = tables.collect::<Result<_, _>>()?;
         self.output
-            .control(ControlEvent::SchemaChange(event, &tables), &source.of_ddl(), out)
+            .control(ControlEvent::SchemaChange(event, &tables), &source.for_ddl(), out)
     }
 
     /// Appends a truncate record for the table, if the job is configured to write such records.
@@ -202,7 +202,7 @@ impl Encoder {
     /// The table is unknown, or the record is too large.
     pub fn truncate(&mut self, table: SchemaId, source: &RecordSource<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
         let table = table_of(&self.tables, table)?;
-        self.output.control(ControlEvent::Truncate(table), &source.of_ddl(), out)
+        self.output.control(ControlEvent::Truncate(table), &source.for_ddl(), out)
     }
 
     /// Appends a heartbeat record, if heartbeats are enabled.
@@ -238,7 +238,7 @@ impl Output {
     ) -> Result<Operations<'a>, FormatError> {
         if let (Some(before), Some(after)) = (before, after) {
             let moves = self.rows.moves_row(&*self.format, table, before, after);
-            if !moves.map_err(|error| table.damaged(error))? {
+            if !moves.map_err(|error| table.corrupt_row(error))? {
                 return Ok([Some((DataOperation::Update { before }, after)), None]);
             }
         }
@@ -251,7 +251,7 @@ impl Output {
     fn row(&mut self, event: &DataEvent<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
         let bytes_max = self.topics.bytes_max(event.table.topic());
         let record = self.rows.record(&*self.format, event, bytes_max);
-        let record = record.map_err(|error| event.table.damaged(error))?;
+        let record = record.map_err(|error| event.table.corrupt_row(error))?;
         self.topics.check_sizes(std::slice::from_ref(&record))?;
         self.format.push_row(event, record, out);
         Ok(())

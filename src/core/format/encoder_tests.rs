@@ -95,7 +95,7 @@ fn refusal(spec: &RecordSpec, tables: &[TableSchema]) -> String {
 }
 
 #[test]
-fn canal_writes_the_changed_columns_as_old_and_widens_large_unsigned_values() {
+fn canal_writes_old_values_and_widens_unsigned() {
     let found = records(&spec(RecordFormat::CanalJson), update((200, "a"), (200, "b")));
     let expected = concat!(
         r#"{"data":[{"c0":"200","c1":"b"}],"database":"s","es":5000,"gtid":"","id":0,"isDdl":false,"#,
@@ -131,7 +131,7 @@ fn maxwell_marks_the_last_row_of_each_transaction() {
 }
 
 #[test]
-fn maxwell_writes_its_optional_members_in_their_order() {
+fn maxwell_keeps_optional_field_order() {
     let mut spec = spec(RecordFormat::MaxwellJson);
     (spec.maxwell.query, spec.maxwell.position, spec.maxwell.primary_key) = (true, true, true);
     let expected = concat!(
@@ -143,15 +143,15 @@ fn maxwell_writes_its_optional_members_in_their_order() {
 }
 
 #[test]
-fn maxwell_frames_the_copy_of_a_table_unless_told_not_to() {
+fn maxwell_bootstrap_markers_are_optional() {
     let framed = json!(["bootstrap-start", "bootstrap-insert", "bootstrap-complete"]);
     for (bootstrap, expected) in [(true, framed), (false, json!(["insert"]))] {
         let (mut spec, mut out) = (spec(RecordFormat::MaxwellJson), Vec::new());
         spec.maxwell.bootstrap = bootstrap;
-        let place = ChunkPlace {
+        let place = ChunkPosition {
             is_first_of_table: true,
             is_last_of_table: true,
-            ..ChunkPlace::default()
+            ..ChunkPosition::default()
         };
         encoder(&spec)
             .chunk(ID, &[row((1, "a"))], place, &source(), &mut out)
@@ -184,7 +184,7 @@ fn canal_and_maxwell_write_each_statement_at_most_once() {
 }
 
 #[test]
-fn the_copy_of_one_more_table_does_not_drop_its_database() {
+fn adding_table_does_not_drop_its_database() {
     let mut encoder = Encoder::new(&RecordSpec::new("p"), &[named("a"), named("b")]).unwrap();
     let mut out = Vec::new();
     encoder.copy_begins(&[ID], &source(), &mut out).unwrap();
@@ -192,7 +192,7 @@ fn the_copy_of_one_more_table_does_not_drop_its_database() {
 }
 
 #[test]
-fn a_row_that_moves_is_deleted_in_its_old_partition() {
+fn moved_row_is_deleted_from_old_partition() {
     let mut spec = RecordSpec::new("p");
     let hashes = |spec: &RecordSpec, change| Vec::from_iter(records(spec, change).iter().map(|record| record.partition_hash));
     let moved = |old: &str, new: &str| [old, old, new].map(|text| partition_hash(text.as_bytes()));
@@ -204,7 +204,7 @@ fn a_row_that_moves_is_deleted_in_its_old_partition() {
 }
 
 #[test]
-fn a_key_change_stays_an_update_for_maxwell_within_one_partition() {
+fn maxwell_keeps_key_update_within_partition() {
     let mut spec = spec(RecordFormat::MaxwellJson);
     let types = |spec: &RecordSpec| each(&records(spec, update((1, "a"), (2, "a"))), "/type");
     assert_eq!(types(&spec), json!(["delete", "insert"]));
@@ -213,7 +213,7 @@ fn a_key_change_stays_an_update_for_maxwell_within_one_partition() {
 }
 
 #[test]
-fn an_oversized_row_fails_or_is_shortened_as_the_job_says() {
+fn oversized_row_follows_policy() {
     let long = "ü".repeat(20_000);
     let with = |oversized| {
         let mut encoder = encoder(&RecordSpec {
@@ -238,7 +238,7 @@ fn an_oversized_row_fails_or_is_shortened_as_the_job_says() {
 }
 
 #[test]
-fn a_key_is_never_shortened() {
+fn key_is_never_truncated() {
     let (mut spec, long) = (RecordSpec::new("p"), "x".repeat(2000));
     spec.oversized = Oversized::Truncate;
     spec.key_columns.insert("s.t".into(), vec!["c1".into()]);
@@ -247,7 +247,7 @@ fn a_key_is_never_shortened() {
 }
 
 #[test]
-fn a_partial_image_is_refused() {
+fn partial_image_is_refused() {
     let before = PartialRow {
         row: row((1, "")),
         present: vec![1].into(),
@@ -264,7 +264,7 @@ fn a_partial_image_is_refused() {
 }
 
 #[test]
-fn tables_share_a_topic_on_purpose_but_never_by_accident() {
+fn accidental_topic_collision_is_rejected() {
     let mut spec = RecordSpec::new("p");
     let topics = |spec: &RecordSpec, tables: &[TableSchema]| {
         let encoder = Encoder::new(spec, tables).unwrap();
@@ -284,7 +284,7 @@ fn tables_share_a_topic_on_purpose_but_never_by_accident() {
 }
 
 #[test]
-fn columns_that_cannot_be_written_are_refused_before_any_row() {
+fn unsupported_columns_are_rejected_up_front() {
     let (mut spec, mut odd) = (RecordSpec::new("p"), table());
     (spec.debezium.time, spec.debezium.names) = (TimeMode::Connect, NameAdjustment::Avro);
     assert!(refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0)]).contains("outside the range of 0 to 24 hours"));
@@ -297,7 +297,7 @@ fn columns_that_cannot_be_written_are_refused_before_any_row() {
 }
 
 #[test]
-fn what_may_surprise_consumers_is_warned_of() {
+fn warns_about_surprising_output() {
     let (mut spec, mut table) = (RecordSpec::new("p"), table());
     assert_eq!(encoder(&spec).warnings(), []);
     table.columns[0].kind = ColumnKind::BIGINT_UNSIGNED;
@@ -319,7 +319,7 @@ fn what_may_surprise_consumers_is_warned_of() {
 
 proptest! {
     #[test]
-    fn any_name_and_any_bytes_give_json_or_an_error(
+    fn arbitrary_input_yields_json_or_error(
         kind in any_kind(),
         name in "(?s).{1,9}",
         mut raw in prop::collection::vec(any::<u8>(), 40),

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use crate::core::format::json_writer::JsonWriter;
-use crate::core::format::record::{ChunkPlace, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
+use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::transaction::{EventOrder, TransactionEvents};
 use crate::core::row::value::ValueError;
@@ -86,7 +86,7 @@ pub(super) trait Envelope: Debug + Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DataOperation<'a> {
     /// A row read by the copy.
-    Read(ChunkPlace),
+    Read(ChunkPosition),
     /// An insert. `moved_from` is the old row if an update was split into a delete and this insert; otherwise it is `None`.
     Insert {
         moved_from: Option<&'a RawValues<'a>>,

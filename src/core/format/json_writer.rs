@@ -13,7 +13,7 @@ pub(super) struct JsonWriter(String);
 
 impl JsonWriter {
     /// Serializes a value once, so that the result can be written many times.
-    pub(crate) fn of(value: impl ToJson) -> Self {
+    pub(crate) fn new(value: impl ToJson) -> Self {
         let mut json = Self::default();
         json.value(value);
         json
@@ -219,13 +219,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_back(text in "(?s).*") {
-            prop_assert_eq!(serde_json::from_slice::<String>(JsonWriter::of(&text).as_bytes()).unwrap(), text);
+        fn arbitrary_text_round_trips(text in "(?s).*") {
+            prop_assert_eq!(serde_json::from_slice::<String>(JsonWriter::new(&text).as_bytes()).unwrap(), text);
         }
     }
 
     #[test]
-    fn blanks_inside_of_strings_stay() {
+    fn compact_keeps_spaces_in_strings() {
         assert_eq!(compact(r#"{"a \" b": ["\\", " "]}"#.into()), r#"{"a \" b":["\\"," "]}"#);
     }
 }

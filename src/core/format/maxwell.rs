@@ -28,7 +28,7 @@ pub(super) struct MaxwellEnvelope {
 
 impl MaxwellEnvelope {
     pub(crate) fn new(spec: &MaxwellSpec, tables: &[RecordTable]) -> Self {
-        let key_name = |name: &str| JsonWriter::of(format!("pk.{}", name.to_lowercase()));
+        let key_name = |name: &str| JsonWriter::new(format!("pk.{}", name.to_lowercase()));
         Self {
             spec: spec.clone(),
             key_names: tables.iter().map(|table| table.key_names().map(key_name).collect()).collect(),
@@ -201,7 +201,7 @@ fn marker(table: &RecordTable, kind: &str, source: &RecordSource<'_>) -> Record 
 }
 
 fn definition(table: &TableSchema) -> JsonWriter {
-    let declared = TableDeclaration::of(table);
+    let declared = TableDeclaration::new(table);
     JsonWriter::object(|json| {
         write_table(&table.name, json);
         json.member("charset", &declared.charset);

@@ -13,12 +13,12 @@ use crate::core::row::value::ValueError;
 const KEPT_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shortening {
+pub(super) struct Truncation {
     value_bytes_max: usize,
     keeps_beginnings: bool,
 }
 
-impl Shortening {
+impl Truncation {
     /// Returns the shortening attempts that a policy allows, least lossy first. The first attempt omits only the SQL statement.
     pub(crate) fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
         let keeps_beginnings = policy == Oversized::Truncate;
@@ -74,7 +74,7 @@ impl Shortening {
             }
             let column = &event.table.columns()[at];
             let beginning = column
-                .beginning(row[at]?, self.value_bytes_max)
+                .truncate(row[at]?, self.value_bytes_max)
                 .filter(|_| self.keeps_beginnings);
             beginning.or((!column.is_nullable()).then_some(&[]))
         };

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_the_java_client() {
+    fn hashes_match_java_client() {
         let keys = [r#"{"id":1}"#, r#"{"id":2}"#, "", "k", "foobar", "abc"];
         let java = [
             -56_768_732,

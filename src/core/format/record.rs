@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::position::BinlogPosition;
@@ -49,7 +49,7 @@ pub struct TopicUse {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecordSource<'a> {
     /// The transaction's GTID; `None` for a row read by the copy.
-    pub gtid: Option<&'a Gtid>,
+    pub gtid: Option<&'a TransactionId>,
     /// The commit time on the source, in microseconds since the epoch.
     pub commit_us: u64,
     pub server_id: u32,
@@ -80,7 +80,7 @@ impl<'a> RecordSource<'a> {
     }
 
     /// Returns the metadata that all changes of a transaction share. It excludes the position of each change.
-    pub fn of_transaction(part: &'a TxnPart, now_us: u64) -> Self {
+    pub fn from_transaction(part: &'a TxnPart, now_us: u64) -> Self {
         let details = part.details.as_deref();
         let source = Self {
             xid: details.and_then(|details| details.xid),
@@ -89,11 +89,11 @@ impl<'a> RecordSource<'a> {
         source.committed(&part.gtid, part.commit_us, details.map(|details| details.author))
     }
 
-    pub fn of_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
+    pub fn from_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
         Self::at(&ddl.position, now_us).committed(&ddl.gtid, ddl.commit_us, ddl.author)
     }
 
-    fn committed(self, gtid: &'a Gtid, commit_us: u64, author: Option<LogAuthor>) -> Self {
+    fn committed(self, gtid: &'a TransactionId, commit_us: u64, author: Option<LogAuthor>) -> Self {
         Self {
             gtid: Some(gtid),
             commit_us,
@@ -104,7 +104,7 @@ impl<'a> RecordSource<'a> {
     }
 
     /// Returns this metadata for a DDL statement, with the row-specific fields cleared.
-    pub(super) fn of_ddl(&self) -> Self {
+    pub(super) fn for_ddl(&self) -> Self {
         Self {
             row: 0,
             thread: None,
@@ -115,7 +115,7 @@ impl<'a> RecordSource<'a> {
 
     /// Returns this metadata for a copied row, which belongs to no transaction and uses the time of the copy as its
     /// timestamp.
-    pub(super) fn of_copy(&self) -> Self {
+    pub(super) fn for_copy(&self) -> Self {
         Self {
             commit_us: self.now_us,
             file: self.file,
@@ -128,7 +128,7 @@ impl<'a> RecordSource<'a> {
 
 /// The position of a chunk, or of one of its rows, within the copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChunkPlace {
+pub struct ChunkPosition {
     pub is_first_of_table: bool,
     pub is_last_of_table: bool,
     /// Whether this is the first chunk or row of the whole copy.
@@ -137,8 +137,8 @@ pub struct ChunkPlace {
     pub is_last_of_copy: bool,
 }
 
-impl ChunkPlace {
-    pub(super) fn of_row(self, row_at: usize, rows: usize) -> Self {
+impl ChunkPosition {
+    pub(super) fn for_row(self, row_at: usize, rows: usize) -> Self {
         let (is_first, is_last) = (row_at == 0, row_at + 1 == rows);
         Self {
             is_first_of_table: self.is_first_of_table && is_first,

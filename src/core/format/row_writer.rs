@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::core::format::envelope::{DataEvent, Envelope};
 use crate::core::format::json_writer::JsonWriter;
-use crate::core::format::oversized::Shortening;
+use crate::core::format::oversized::Truncation;
 use crate::core::format::partition::partition_hash;
 use crate::core::format::record::Record;
 use crate::core::format::spec::Oversized;
@@ -41,7 +41,7 @@ impl RowRecordWriter {
         bytes_max: usize,
     ) -> Result<Record, ValueError> {
         let mut record = self.whole_record(format, event)?;
-        for attempt in Shortening::attempts(self.oversized, bytes_max) {
+        for attempt in Truncation::attempts(self.oversized, bytes_max) {
             if record.bytes() + format.reserved_bytes() <= bytes_max {
                 break;
             }

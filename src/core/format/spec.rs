@@ -94,7 +94,7 @@ impl RecordSpec {
     /// Whether switching to `other` could change the bytes, partition or topic of any record key. The job's tables are unknown
     /// here, so a changed type mode counts even if no key column has that type. Column lists are ignored, because they must
     /// remain editable for renamed columns and new tables.
-    pub fn moves_keys(&self, other: &Self) -> bool {
+    pub fn changes_keys(&self, other: &Self) -> bool {
         let settings = [self, other].map(|spec| {
             (
                 (spec.format, &spec.topic_prefix, &spec.topic),
@@ -427,7 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_text_holds_only_what_differs_from_the_defaults() {
+    fn defaults_are_not_serialized() {
         let mut spec = RecordSpec::new("p");
         assert_eq!(serde_json::to_string(&spec).unwrap(), r#"{"topic_prefix":"p"}"#);
         (spec.debezium.compat, spec.debezium.tombstones) = (DebeziumVersion::V2_5, false);
@@ -437,12 +437,12 @@ mod tests {
     }
 
     #[test]
-    fn the_release_moves_keys_only_when_they_carry_their_schema() {
+    fn debezium_version_affects_only_keys_with_schema() {
         let (mut old, mut new) = (RecordSpec::new("p"), RecordSpec::new("p"));
         (new.debezium.compat, new.oversized) = (DebeziumVersion::V3_3, Oversized::Skeleton);
-        assert!(!old.moves_keys(&new));
+        assert!(!old.changes_keys(&new));
         (old.debezium.schemas, new.debezium.schemas) = (true, true);
-        assert!(old.moves_keys(&new));
-        assert!(old.moves_keys(&RecordSpec::new("p")));
+        assert!(old.changes_keys(&new));
+        assert!(old.changes_keys(&RecordSpec::new("p")));
     }
 }

@@ -46,7 +46,7 @@ impl RecordTable {
         topics: &mut TopicList,
     ) -> Result<Self, FormatError> {
         let name = &schema.name;
-        let declared = schema.columns.iter().zip(TableDeclaration::of(schema).columns);
+        let declared = schema.columns.iter().zip(TableDeclaration::new(schema).columns);
         let columns = declared.map(|(column, declaration)| RecordColumn::new(name, column, declaration));
         let key = chosen_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
         let partition_rule = match chosen_columns(schema, &spec.partition_columns, "partition_columns")? {
@@ -124,7 +124,9 @@ impl RecordTable {
 
     pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
         let mut values = Vec::with_capacity(self.columns.len());
-        self.layout.split(&row.0, &mut values).map_err(|error| self.damaged(error))?;
+        self.layout
+            .split(&row.0, &mut values)
+            .map_err(|error| self.corrupt_row(error))?;
         Ok(values)
     }
 
@@ -143,7 +145,7 @@ impl RecordTable {
         }
     }
 
-    pub(crate) fn damaged(&self, reason: impl Display) -> FormatError {
+    pub(crate) fn corrupt_row(&self, reason: impl Display) -> FormatError {
         FormatError::DamagedRow {
             table: self.name().clone(),
             reason: reason.to_string(),

@@ -28,7 +28,7 @@ impl TransactionEvents {
             None => format!("file={},pos={}", source.file, source.position),
         };
         Self {
-            id: JsonWriter::of(id),
+            id: JsonWriter::new(id),
             events: 0,
             events_by_table: BTreeMap::new(),
         }

@@ -16,7 +16,7 @@ use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::SourceBreach;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::{JobPhase, JobSummary};
-use crate::core::job::merge::Effective;
+use crate::core::job::merge::EffectiveState;
 use crate::core::job::register::Register;
 use crate::core::job::timeline::{JobSample, Timeline};
 use crate::core::stream::lag::BEHIND_MS;
@@ -60,7 +60,7 @@ impl HealthContext {
     }
 }
 
-/// The judgement of one job. Its fields are part of the JSON of `status` and `jobs`.
+/// The health of one job. Its fields are part of the JSON of `status` and `jobs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobHealth {
@@ -145,15 +145,15 @@ pub enum ComparisonState {
     Pending,
 }
 
-pub fn judge(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext) -> JobHealth {
+pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext) -> JobHealth {
     let subject = AlertSubject::Job(job.record.name.clone());
     let (stall, comparison) = (stall(job), comparison(job));
     // The timeline may be one step out of date, so use its stall duration only if the job is still stalled.
     let stalled_for = stall.and(timeline.stalled_for(context.now));
     let is_lasting = stalled_for >= Some(LASTING_STALL);
-    let judged_lag_ms = judged_lag_ms(job, is_lasting, context.wall_ms);
+    let judged_lag_ms = effective_lag_ms(job, is_lasting, context.wall_ms);
     let is_failing = stall.is_some_and(|cause| cause != StallCause::NoRows);
-    let situation = match plain_situation(job) {
+    let situation = match base_situation(job) {
         situation if !situation.is_running() => situation,
         // A starting job counts as stuck only if the stall lasts. It is normal for it to briefly have no sink, or to still report
         // the error that ended its previous run.
@@ -212,9 +212,9 @@ impl JobSituation {
 }
 
 /// Returns the situation based only on the job's phase and holds, ignoring measurements.
-fn plain_situation(job: &JobSummary<'_>) -> JobSituation {
+fn base_situation(job: &JobSummary<'_>) -> JobSituation {
     match job.phase {
-        JobPhase::Paused => match job.ending_error() {
+        JobPhase::Paused => match job.fatal_error() {
             Some(error) if error.code == ErrorCode::RowConflict => JobSituation::Conflict,
             Some(_) => JobSituation::SchemaChange,
             None => JobSituation::Paused,
@@ -232,7 +232,7 @@ fn plain_situation(job: &JobSummary<'_>) -> JobSituation {
 
 fn stall(job: &JobSummary<'_>) -> Option<StallCause> {
     let Some(brief) = job.running() else {
-        return matches!(job.effective, Effective::Run(_)).then_some(StallCause::NoSink);
+        return matches!(job.effective, EffectiveState::Run(_)).then_some(StallCause::NoSink);
     };
     match job.phase {
         _ if brief.error.is_some() => Some(StallCause::SinkError),
@@ -242,7 +242,7 @@ fn stall(job: &JobSummary<'_>) -> Option<StallCause> {
     }
 }
 
-fn judged_lag_ms(job: &JobSummary<'_>, is_stall_lasting: bool, wall_ms: u64) -> Option<u64> {
+fn effective_lag_ms(job: &JobSummary<'_>, is_stall_lasting: bool, wall_ms: u64) -> Option<u64> {
     match job.phase {
         JobPhase::Starting if job.record.claim.as_ref()?.is_released => job.lag_ms(wall_ms),
         // During a copy, changes queue behind the copied rows, so the lag is not meaningful as long as the copy makes progress.

@@ -1,4 +1,4 @@
-//! Table-driven tests of job health. The tests of the rendering code also use `Scene`.
+//! Table-driven tests of job health. The tests of the rendering code also use `Fixture`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertSettingChange::{Mute, Threshold};
 use crate::core::alert::settings::tests::{orders, policy};
 use crate::core::error_code::ErrorCode;
-use crate::core::health::judgement::{HealthContext, JobHealth, judge, sample};
+use crate::core::health::judgement::{HealthContext, JobHealth, evaluate, sample};
 use crate::core::health::summary::{Desired, JobSummary};
 use crate::core::ids::{Incarnation, JobName, NodeId};
 use crate::core::job::failure::{Cause, RunId};
@@ -26,7 +26,7 @@ const HOUR_MS: u64 = 3_600_000;
 pub(crate) const NOW_MS: u64 = 2 * HOUR_MS;
 
 /// The job `orders` on the only peer, `a`.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     record: JobRecord,
     roster: Vec<Member>,
     brief: Option<TaskBrief>,
@@ -34,13 +34,13 @@ pub(crate) struct Scene {
     pub(crate) context: HealthContext,
 }
 
-impl Scene {
+impl Fixture {
     /// Creates a job that is streaming and up to date, then applies the overrides in `facts`. Each key is a field of the job's
     /// brief, or one of the following:
     ///
     /// `holds` (hold kinds, `conflict` or `ddl`), `owner` (the owner's state), `released`, `no_sink`, `for_s` (seconds spent in
     /// this state), `growth_ms` (lag increase per step), `lag_max` and `binlog_min` (thresholds), `alert` (`open` or `muted`).
-    pub(crate) fn of(facts: &Value) -> Self {
+    pub(crate) fn new(facts: &Value) -> Self {
         let mut brief = json!(TaskBrief {
             incarnation: Incarnation(1),
             lag_ms: Some(0),
@@ -75,7 +75,7 @@ impl Scene {
     }
 
     pub(crate) fn judge(&self, job: &JobSummary<'_>) -> JobHealth {
-        judge(job, &self.timeline, &self.context)
+        evaluate(job, &self.timeline, &self.context)
     }
 
     /// Returns the owner's report, with no more information than its published brief.
@@ -153,7 +153,7 @@ fn context(facts: &Value, now: Duration) -> HealthContext {
 /// Asserts that the JSON of each case's health has the expected fields.
 fn check<const N: usize>(cases: [(Value, Value); N]) {
     for (facts, expected) in cases {
-        let scene = Scene::of(&facts);
+        let scene = Fixture::new(&facts);
         let health = json!(scene.judge(&scene.job()));
         for (field, value) in expected.as_object().unwrap() {
             assert_eq!(&health[field], value, "{field} of {facts}");
@@ -166,7 +166,7 @@ fn is(situation: &str, health: &str) -> Value {
 }
 
 #[test]
-fn a_hold_needs_an_operator_unless_an_operator_asked_for_it() {
+fn only_automatic_holds_need_attention() {
     check([
         (json!({"holds": ["failed"]}), is("failed", "act")),
         (json!({"holds": ["conflict"]}), is("conflict", "act")),
@@ -178,13 +178,13 @@ fn a_hold_needs_an_operator_unless_an_operator_asked_for_it() {
         (json!({"holds": ["done"]}), is("done", "ok")),
         (json!({"holds": ["pause"]}), json!({"since_ms": HOUR_MS, "stall": null})),
     ]);
-    let desired = |holds: &[&str]| Scene::of(&json!({"holds": holds})).job().desired();
+    let desired = |holds: &[&str]| Fixture::new(&json!({"holds": holds})).job().desired();
     assert_eq!(desired(&["conflict"]), Desired::Run);
     assert_eq!(desired(&["conflict", "pause"]), Desired::Pause);
 }
 
 #[test]
-fn a_job_that_fails_is_stuck_and_needs_an_operator_once_that_lasts() {
+fn persistent_failure_needs_attention() {
     check([
         (json!({"no_sink": true, "for_s": 25}), is("starting", "ok")),
         (json!({"no_sink": true, "for_s": 30}), is("stuck", "act")),
@@ -198,8 +198,8 @@ fn a_job_that_fails_is_stuck_and_needs_an_operator_once_that_lasts() {
 }
 
 #[test]
-fn a_job_that_has_failed_to_start_needs_attention_at_once() {
-    let scene = Scene::of(&json!({"no_sink": true, "for_s": 5}));
+fn start_failure_needs_immediate_attention() {
+    let scene = Fixture::new(&json!({"no_sink": true, "for_s": 5}));
     let mut report = scene.report();
     report.retries.push(RetryReport {
         peer: "a".into(),
@@ -217,14 +217,14 @@ fn a_job_that_has_failed_to_start_needs_attention_at_once() {
 }
 
 #[test]
-fn a_stall_ends_before_the_timeline_samples_its_end() {
-    let mut scene = Scene::of(&json!({"error": "gone", "for_s": 60}));
-    scene.brief = Scene::of(&json!({})).brief;
+fn stall_clears_before_next_sample() {
+    let mut scene = Fixture::new(&json!({"error": "gone", "for_s": 60}));
+    scene.brief = Fixture::new(&json!({})).brief;
     assert_eq!(json!(scene.judge(&scene.job()))["situation"], "streaming");
 }
 
 #[test]
-fn a_job_is_stalled_only_if_it_fails_or_has_work_and_writes_nothing() {
+fn stall_requires_errors_or_unapplied_work() {
     let stall = |cause: Option<&str>| json!({"stall": cause});
     check([
         (json!({}), stall(None)),
@@ -238,7 +238,7 @@ fn a_job_is_stalled_only_if_it_fails_or_has_work_and_writes_nothing() {
 }
 
 #[test]
-fn only_a_measured_lag_makes_a_job_late() {
+fn late_status_requires_measured_lag() {
     let late = || is("late", "watch");
     check([
         (json!({"lag_ms": 60_000}), late()),
@@ -260,7 +260,7 @@ fn only_a_measured_lag_makes_a_job_late() {
 }
 
 #[test]
-fn p9_a_job_is_up_to_date_only_on_evidence() {
+fn p9_caught_up_status_requires_evidence() {
     let caught_up = |is: bool| json!({"caught_up": is});
     check([
         (json!({}), caught_up(true)),
@@ -270,12 +270,12 @@ fn p9_a_job_is_up_to_date_only_on_evidence() {
         (json!({"scope": "other tables"}), caught_up(false)),
         (json!({"holds": ["pause"]}), caught_up(false)),
     ]);
-    let scene = Scene::of(&json!({}));
+    let scene = Fixture::new(&json!({}));
     assert!(!scene.judge(&scene.job().with_report(&TaskReport::default())).caught_up);
 }
 
 #[test]
-fn differences_and_alerts_are_worth_a_look() {
+fn differences_and_alerts_raise_attention_level() {
     let compared = |rows, tables| json!({"verify": {"differences": rows, "failed_tables": tables, "compared_at": "t"}});
     check([
         (compared(0, 0), json!({"situation": "streaming", "comparison": null})),
@@ -291,14 +291,14 @@ fn differences_and_alerts_are_worth_a_look() {
 }
 
 #[test]
-fn the_binlog_warning_comes_no_later_than_the_alert() {
+fn binlog_warning_comes_no_later_than_the_alert() {
     for (facts, left_ms, is_warned) in [
         (json!({"lag_ms": 9_000}), 2 * HOUR_MS, true),
         (json!({"lag_ms": 9_000}), 5 * HOUR_MS, false),
         (json!({"lag_ms": HOUR_MS}), 5 * HOUR_MS, true),
         (json!({"lag_ms": 9_000, "binlog_min": 6 * HOUR_MS}), 5 * HOUR_MS, true),
     ] {
-        let scene = Scene::of(&facts);
+        let scene = Fixture::new(&facts);
         let mut report = scene.report();
         report.binlog = Some(BinlogReport {
             time_left_ms: Some(left_ms),

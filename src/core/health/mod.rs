@@ -1,6 +1,6 @@
 //! Job health: the single place that determines what is wrong with a job (docs/reference/status.md#health).
 //!
-//! `summary` collects the facts and `judgement::judge` judges them. Status, jobs, the overview, metrics and alerts only render the result.
+//! `summary` collects the facts and `judgement::evaluate` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 
 pub mod judgement;
 pub mod observed_lags;

@@ -40,7 +40,7 @@ mod tests {
     use crate::core::ids::{Incarnation, JobName};
 
     #[test]
-    fn a_later_sink_overrides_the_progress_that_was_recorded_at_a_pause() {
+    fn newer_sink_overrides_paused_progress() {
         let job = JobId {
             name: JobName("orders".into()),
             incarnation: Incarnation(1),

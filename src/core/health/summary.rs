@@ -3,19 +3,19 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::health::observed_lags::ObservedLags;
-use crate::core::job::merge::{Effective, effective};
+use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord};
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::{ErrorReport, SinkPhase};
 use crate::core::job::task_report::{TaskBrief, TaskReport};
 use crate::core::member::{Member, MemberState, find, name_of};
-use crate::core::placement::summary::Placed;
+use crate::core::placement::summary::JobRankings;
 use crate::core::stream::retention::BinlogReport;
 
 pub struct JobSummary<'a> {
     pub record: &'a JobRecord,
     pub roster: &'a [Member],
-    pub effective: Effective,
+    pub effective: EffectiveState,
     /// The spec in force, or the newest spec of a held job; `None` if this version cannot read it.
     pub spec: Option<JobSpec>,
     /// The claim of an owner that is alive and has not released the job.
@@ -43,9 +43,9 @@ impl<'a> JobSummary<'a> {
         }
         let effective = effective(record);
         let spec = match &effective {
-            Effective::Run(run) => Some(&run.spec),
-            Effective::Held(held) => held.spec.as_ref(),
-            Effective::Absent => None,
+            EffectiveState::Run(run) => Some(&run.spec),
+            EffectiveState::Held(held) => held.spec.as_ref(),
+            EffectiveState::Absent => None,
         };
         let mut job = Self {
             record,
@@ -78,7 +78,7 @@ impl<'a> JobSummary<'a> {
         self.binlog.clone_from(&report.binlog);
         self.is_retrying = !report.retries.is_empty();
         if let Some(sink) = &report.sink {
-            self.brief = Some(TaskBrief::of(self.record.incarnation, sink, report.errors.last()));
+            self.brief = Some(TaskBrief::new(self.record.incarnation, sink, report.errors.last()));
             if self.phase.follows_source() {
                 self.phase = if sink.is_stalled {
                     JobPhase::Stalled
@@ -98,7 +98,7 @@ impl<'a> JobSummary<'a> {
     }
 
     fn derive_phase(&self) -> JobPhase {
-        if let Effective::Held(held) = &self.effective {
+        if let EffectiveState::Held(held) = &self.effective {
             return match held.kind {
                 HoldKind::Stop => JobPhase::Stopped,
                 HoldKind::Pause => JobPhase::Paused,
@@ -107,7 +107,7 @@ impl<'a> JobSummary<'a> {
                 HoldKind::Arbitration | HoldKind::Other(_) => JobPhase::Held,
             };
         }
-        let has_no_peer = |placed: Placed| placed.sink.eligible.is_empty() || placed.source.eligible.is_empty();
+        let has_no_peer = |placed: JobRankings| placed.sink.eligible.is_empty() || placed.source.eligible.is_empty();
         match &self.brief {
             Some(brief) if self.claim.is_some() => match brief.phase {
                 SinkPhase::Starting => JobPhase::Starting,
@@ -141,7 +141,9 @@ impl<'a> JobSummary<'a> {
 
     /// Returns the sink's brief; `None` if there is no sink or the job is held.
     pub fn running(&self) -> Option<&TaskBrief> {
-        self.brief.as_ref().filter(|_| matches!(self.effective, Effective::Run(_)))
+        self.brief
+            .as_ref()
+            .filter(|_| matches!(self.effective, EffectiveState::Run(_)))
     }
 
     /// Returns the hold that explains the phase. The strongest kind wins, then a hold caused by an error, then the oldest.
@@ -151,7 +153,7 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Returns the error that stopped the job, if any.
-    pub fn ending_error(&self) -> Option<&'a ErrorReport> {
+    pub fn fatal_error(&self) -> Option<&'a ErrorReport> {
         let mut holds = self.record.holds.values().rev();
         holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
     }
@@ -166,10 +168,10 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Ranks the peers for both tasks, using this peer's roster. Returns `None` if this version cannot read the spec.
-    pub fn placed(&self) -> Option<Placed> {
+    pub fn placed(&self) -> Option<JobRankings> {
         let owner = self.claim.map(|claim| &claim.owner);
         let source = self.claim.and_then(|claim| claim.source.as_ref());
-        Some(Placed::of(self.spec.as_ref()?, self.roster, owner, source))
+        Some(JobRankings::new(self.spec.as_ref()?, self.roster, owner, source))
     }
 
     pub fn sink_peer(&self) -> Option<String> {
@@ -255,15 +257,4 @@ pub enum Desired {
     Run,
     Pause,
     Stop,
-}
-
-impl Desired {
-    /// The name, as in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Run => "run",
-            Self::Pause => "pause",
-            Self::Stop => "stop",
-        }
-    }
 }

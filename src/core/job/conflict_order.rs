@@ -4,20 +4,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::OnConflict;
 use crate::core::job::register::Register;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 
 /// A `peer resolve` request. Only the latest is stored, because a job pauses at one transaction at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConflictOrder {
+pub struct ResolveRequest {
     /// Sequence number of this request within the job.
     pub number: u64,
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// Replaces the job's `on_conflict` for that transaction.
     pub policy: OnConflict,
     pub author: String,
 }
 
-impl Register for ConflictOrder {
+impl Register for ResolveRequest {
     const FIELD: &'static str = "conflict_order";
 
     fn version(&self) -> u64 {

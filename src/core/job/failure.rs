@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, NodeId};
-use crate::core::job::merge::in_force;
+use crate::core::job::merge::effective_spec;
 use crate::core::job::record::{Extra, JobRecord, canonical_json};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::update_plan::fixed_part;
@@ -50,8 +50,8 @@ pub struct RunId {
 impl RunId {
     /// Returns the record's current run, even if the job is held. Returns `None` if the job is purged or has unresolved
     /// concurrent versions.
-    pub fn of(record: &JobRecord) -> Option<Self> {
-        let (_, entry) = in_force(record).filter(|_| record.is_alive())?;
+    pub fn new(record: &JobRecord) -> Option<Self> {
+        let (_, entry) = effective_spec(record).filter(|_| record.is_alive())?;
         Some(Self {
             incarnation: record.incarnation,
             restart: record.restart,
@@ -84,11 +84,11 @@ pub struct Cause {
 impl Cause {
     pub fn new(run: RunId, version: u64, moves: u32, error: &ErrorReport) -> Self {
         let mut error = ErrorReport {
-            fix: error.fix.map(|fix| cut(fix, TEXT_CHARS_MAX)),
+            fix: error.fix.map(|fix| truncate(fix, TEXT_CHARS_MAX)),
             faults: Vec::new(),
             ..error.clone()
         };
-        error.edit_text(|text| cut(text, TEXT_CHARS_MAX));
+        error.edit_text(|text| truncate(text, TEXT_CHARS_MAX));
         Self {
             run,
             version,
@@ -105,7 +105,7 @@ impl Move {
             run,
             peer,
             at_ms,
-            reason: cut(reason, REASON_CHARS_MAX),
+            reason: truncate(reason, REASON_CHARS_MAX),
             extra: Extra::default(),
         }
     }
@@ -127,7 +127,7 @@ pub(crate) fn merge_moves(a: &[Move], b: &[Move]) -> Vec<Move> {
     all.into_iter().take(MOVES_MAX).map(|(_, made)| made.clone()).collect()
 }
 
-fn cut(text: &str, chars_max: usize) -> String {
+fn truncate(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         None => text.to_owned(),
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -142,7 +142,7 @@ mod tests {
     use crate::core::error_code::ErrorCode;
     use crate::core::job::operations;
     use crate::core::job::policy::{Policy, ReschedulePolicy};
-    use crate::core::ownership::retry::{Next, Retry};
+    use crate::core::ownership::retry::{Retry, RetryAction};
 
     fn run(restart: u64) -> RunId {
         RunId {
@@ -166,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn moves_of_several_peers_join_in_any_order_and_none_counts_twice(
+        fn moves_merge_without_duplicates(
             a in some_moves(), b in some_moves(), c in some_moves()
         ) {
             let left = merge_moves(&merge_moves(&a, &b), &c);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_moves_of_this_run_within_the_interval_count() {
+    fn only_recent_moves_of_current_run_count() {
         let record = JobRecord {
             moves: vec![made(1, 10_000, 0), made(2, 9_000, 0), made(1, 8_000, 1), made(1, 1_000, 0)],
             ..JobRecord::default()
@@ -217,11 +217,13 @@ mod tests {
             }
             let (record, retry) = &mut peers[*at];
             let interval = Duration::from_millis(policy.reschedule.interval_ms);
-            retry.judge_by(policy, moves_of(record, &run(0), now_ms, interval));
-            match retry.failed(false, Duration::from_millis(now_ms), 0) {
-                Next::Move(_) => *record = operations::moved(record, Move::new(run(0), NodeId(at.to_string()), now_ms, "no")),
-                Next::Fail => return (all_moves(&peers).len(), true),
-                Next::Again(_) => unreachable!("nothing here is tried again on its peer"),
+            retry.set_policy(policy, moves_of(record, &run(0), now_ms, interval));
+            match retry.record_failure(false, Duration::from_millis(now_ms), 0) {
+                RetryAction::Move(_) => {
+                    *record = operations::record_move(record, Move::new(run(0), NodeId(at.to_string()), now_ms, "no"))
+                }
+                RetryAction::Fail => return (all_moves(&peers).len(), true),
+                RetryAction::Again(_) => unreachable!("nothing here is tried again on its peer"),
             }
         }
         (all_moves(&peers).len(), false)
@@ -229,13 +231,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_job_fails_at_the_move_that_is_one_too_many_whoever_makes_it(list in failures(), attempts in 0u32..8) {
+        fn job_fails_when_move_limit_is_exceeded(list in failures(), attempts in 0u32..8) {
             let (moves, is_failed) = play(&list, attempts, true);
             prop_assert_eq!((moves, is_failed), (list.len().min(attempts as usize), list.len() > attempts as usize));
         }
 
         #[test]
-        fn peers_that_do_not_hear_of_each_other_make_at_most_the_allowed_moves_each(list in failures(), attempts in 0u32..8) {
+        fn partitioned_peers_each_respect_move_limit(list in failures(), attempts in 0u32..8) {
             let (moves, is_failed) = play(&list, attempts, false);
             prop_assert!(moves <= 4 * attempts as usize);
             prop_assert!(is_failed || list.len() <= 4 * attempts as usize);
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_keeps_what_a_newer_version_adds_to_it() {
+    fn move_preserves_unknown_fields() {
         let mut value = serde_json::to_value(made(1, 5, 2)).expect("writes");
         value["later"] = 7.into();
         let back: Move = serde_json::from_value(value.clone()).expect("reads");
@@ -252,12 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_change_pauses_the_job_and_resume_is_the_consent_to_it() {
+    fn resume_approves_paused_schema_change() {
         let name = crate::core::ids::JobName("orders".into());
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
         let error = fatal(ErrorCode::DdlPaused, "ALTER TABLE");
-        let cause = Cause::new(RunId::of(&base).expect("runs"), 1, 0, &error);
+        let cause = Cause::new(RunId::new(&base).expect("runs"), 1, 0, &error);
         let paused = changed(operations::fail(&base, "PEER1322 ALTER TABLE", cause, &mut actor(2)));
         let hold = paused.holds.values().next().expect("a hold");
         assert_eq!((hold.kind.as_str(), hold.reason.as_str()), ("pause", SCHEMA_CHANGE_REASON));
@@ -281,20 +283,20 @@ mod tests {
         }
     }
 
-    fn changed(written: Result<operations::Written, operations::OperationError>) -> JobRecord {
+    fn changed(written: Result<operations::WriteResult, operations::OperationError>) -> JobRecord {
         match written {
-            Ok(operations::Written::Changed(record)) => record,
+            Ok(operations::WriteResult::Changed(record)) => record,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn a_conflict_pauses_and_resume_or_restart_lifts_it_while_an_operators_pause_stays_its_own() {
+    fn conflict_pause_is_independent_of_manual_pause() {
         let name = crate::core::ids::JobName("orders".into());
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
         let error = fatal(ErrorCode::RowConflict, "a row");
-        let cause = Cause::new(RunId::of(&base).expect("runs"), 1, 0, &error);
+        let cause = Cause::new(RunId::new(&base).expect("runs"), 1, 0, &error);
         let kinds = |record: &JobRecord| {
             let holds = record.holds.values();
             holds
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_error_is_cut_in_the_record() {
+    fn long_error_is_truncated() {
         assert_eq!(
             Move::new(run(0), NodeId::default(), 0, &"é".repeat(900))
                 .reason

@@ -11,6 +11,7 @@ use crate::core::job::spec::ApplySpec;
 use crate::core::job::spec::Compression;
 use crate::core::job::spec::ConnectionLimit;
 use crate::core::job::spec::Constraint;
+use crate::core::job::spec::CopySpec;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::ExistingTable;
 use crate::core::job::spec::JobSpec;
@@ -20,16 +21,15 @@ use crate::core::job::spec::Preferences;
 use crate::core::job::spec::REDACTED;
 use crate::core::job::spec::Secret;
 use crate::core::job::spec::SinkSpec;
-use crate::core::job::spec::SnapshotSpec;
 use crate::core::job::spec::SourceSpec;
 use crate::core::job::spec::StartPoint;
 use crate::core::job::spec::ThreadLimit;
 use crate::core::job::spec::TlsMode;
 use crate::core::job::spec::address;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::size::show_rate;
-use crate::core::size::show_size;
-use crate::core::size::show_time;
+use crate::core::size::format_rate;
+use crate::core::size::format_size;
+use crate::core::size::format_time;
 use crate::core::table::mapping::RowKind;
 use crate::core::wall_time::rfc3339;
 use serde::Serialize;
@@ -66,7 +66,7 @@ enum Content {
 
 impl JobFile {
     /// Returns the file of a job. Defaults are omitted, and passwords are replaced by [`REDACTED`].
-    pub(crate) fn of(spec: &JobSpec) -> Self {
+    pub(crate) fn new(spec: &JobSpec) -> Self {
         let mut file = Self::default();
         file.key("name", &spec.name.0);
         file.key_if("datacenters", &spec.datacenters, !spec.datacenters.is_empty());
@@ -187,8 +187,8 @@ impl JobFile {
         self.login(&source.endpoint, TlsMode::Preferred);
         self.key("start", start_value(&source.start));
         self.key_if("binlog", false, source.endpoint.ignores_binlog);
-        self.key("relay", source.relay_bytes.map(show_size));
-        let (snapshot, default) = (source.snapshot, SnapshotSpec::default());
+        self.key("relay", source.relay_bytes.map(format_size));
+        let (snapshot, default) = (source.snapshot, CopySpec::default());
         self.table("source.snapshot");
         self.unless_default("parallel", snapshot.parallel, default.parallel);
         self.unless_default("chunk_rows", snapshot.chunk_rows, default.chunk_rows);
@@ -226,11 +226,11 @@ impl JobFile {
     fn placement(&mut self, prefix: &str, constraints: &[Constraint], preferences: &Preferences) {
         for constraint in constraints {
             self.item(&format!("{prefix}constraint"));
-            self.test(constraint);
+            self.condition(constraint);
         }
         for affinity in &preferences.affinities {
             self.item(&format!("{prefix}affinity"));
-            self.test(&affinity.test);
+            self.condition(&affinity.test);
             self.key("weight", affinity.weight);
         }
         for spread in &preferences.spreads {
@@ -241,7 +241,7 @@ impl JobFile {
         }
     }
 
-    pub(crate) fn test(&mut self, test: &Constraint) {
+    pub(crate) fn condition(&mut self, test: &Constraint) {
         self.key_if("attribute", &test.attribute, !test.attribute.is_empty());
         self.key_if("operator", &test.operator, test.operator != "=");
         self.key_if("value", &test.value, !test.value.is_empty());
@@ -320,7 +320,7 @@ impl JobFile {
         self.key_if("sasl", sink.sasl, has_login);
         self.key("meta_topic", &sink.meta_topic);
         self.unless_default("transactional_id_prefix", &*sink.transactional_id_prefix, "");
-        self.key("transaction_timeout", show_ms(sink.transaction_timeout_ms));
+        self.key("transaction_timeout", format_ms(sink.transaction_timeout_ms));
         self.unless_default("large_transactions", sink.large_transactions, LargeTransactionPolicy::Split);
         self.unless_default("compression", sink.compression, RecordCompression::Lz4);
         // The stored record options use the same names as the job file, and omit defaults.
@@ -328,7 +328,7 @@ impl JobFile {
         if let Some(debezium) = records.get_mut("debezium").and_then(Value::as_object_mut)
             && let Some(ms) = debezium.remove("heartbeat_ms")
         {
-            debezium.insert("heartbeat".into(), json!(ms.as_u64().map(show_ms)));
+            debezium.insert("heartbeat".into(), json!(ms.as_u64().map(format_ms)));
         }
         for (key, value) in records.as_object().into_iter().flatten() {
             self.key(key, value);
@@ -344,17 +344,17 @@ impl JobFile {
         let (link, apply) = (&spec.link, &spec.apply);
         self.table("link");
         self.unless_default("compression", link.compression, Compression::Lz4);
-        self.key_if("rate", show_rate(link.rate_bytes), link.rate_bytes > 0);
+        self.key_if("rate", format_rate(link.rate_bytes), link.rate_bytes > 0);
         self.key_if(
             "batch_bytes",
-            show_size(link.batch_bytes),
+            format_size(link.batch_bytes),
             link.batch_bytes != LinkSpec::BATCH_BYTES,
         );
-        self.key_if("batch_delay", show_ms(link.batch_delay_ms), link.batch_delay_ms > 0);
+        self.key_if("batch_delay", format_ms(link.batch_delay_ms), link.batch_delay_ms > 0);
         let (transactions, bytes) = ApplySpec::default_group(spec.sink.as_mysql().is_none());
         self.table("apply");
         self.unless_default("group_transactions", apply.group_transactions, transactions);
-        self.key_if("group_bytes", show_size(apply.group_bytes), apply.group_bytes != bytes);
+        self.key_if("group_bytes", format_size(apply.group_bytes), apply.group_bytes != bytes);
         self.key_if("check", apply.check, !is_default(&apply.check) || spec.has_loop_guard());
         self.unless_default("connections", apply.connections, ConnectionLimit::default());
         self.unless_default("max_threads_running", apply.max_threads_running, ThreadLimit::default());
@@ -364,19 +364,19 @@ impl JobFile {
         if !is_default(&spec.restart) {
             self.table("restart");
             self.key("attempts", spec.restart.attempts);
-            self.key("interval", show_ms(spec.restart.interval_ms));
-            self.key("delay", show_ms(spec.restart.delay_ms));
-            self.key("max_delay", show_ms(spec.restart.delay_max_ms));
+            self.key("interval", format_ms(spec.restart.interval_ms));
+            self.key("delay", format_ms(spec.restart.delay_ms));
+            self.key("max_delay", format_ms(spec.restart.delay_max_ms));
         }
         if let Some(attempts) = spec.reschedule.attempts {
             self.table("reschedule");
             self.key("attempts", attempts);
-            self.key("interval", show_ms(spec.reschedule.interval_ms));
+            self.key("interval", format_ms(spec.reschedule.interval_ms));
         }
         if let Some(verify) = &spec.verify {
             self.table("verify");
             self.key("rate", format!("{} rows/s", verify.rows_per_s));
-            self.key("full_pass", show_ms(verify.full_pass_ms));
+            self.key("full_pass", format_ms(verify.full_pass_ms));
         }
     }
 }
@@ -391,8 +391,8 @@ pub(crate) fn start_value(start: &StartPoint) -> Value {
     }
 }
 
-pub(crate) fn show_ms(ms: u64) -> String {
-    show_time(Duration::from_millis(ms))
+pub(crate) fn format_ms(ms: u64) -> String {
+    format_time(Duration::from_millis(ms))
 }
 
 /// Returns a value as TOML. Only a string with line breaks takes more than one line.

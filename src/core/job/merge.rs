@@ -33,15 +33,15 @@ pub const PAST_MAX: usize = 6;
 pub const RESYNCS: &str = "resyncs";
 
 /// Spec fields that do not affect which data is replicated. If concurrent edits differ only in these fields, the job keeps
-/// running. No resync request is lost, because `with_orders` combines those of all versions.
+/// running. No resync request is lost, because `with_resyncs` combines those of all versions.
 const LIVE_FIELDS: [&str; 5] = ["link", "apply", "restart", "reschedule", RESYNCS];
 
 /// Returns the join of two records of the same name.
 pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
     debug_assert_eq!(a.name, b.name, "records of two jobs never meet");
     match a.incarnation.cmp(&b.incarnation) {
-        Ordering::Greater => return with_lasting_fields(a.clone(), b),
-        Ordering::Less => return with_lasting_fields(b.clone(), a),
+        Ordering::Greater => return with_persistent_fields(a.clone(), b),
+        Ordering::Less => return with_persistent_fields(b.clone(), a),
         Ordering::Equal => {}
     }
     let mut vv = a.vv.clone();
@@ -68,7 +68,7 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
 
 /// Copies from `earlier` the registers that outlive an incarnation. They are kept because a cut-over that blocks writes must
 /// finish even if its job is purged.
-pub(crate) fn with_lasting_fields(mut record: JobRecord, earlier: &JobRecord) -> JobRecord {
+pub(crate) fn with_persistent_fields(mut record: JobRecord, earlier: &JobRecord) -> JobRecord {
     let lasting = earlier.extra.iter().filter(|(field, _)| field.starts_with("cutover"));
     record.extra = merge_extra(
         &record.extra,
@@ -118,30 +118,30 @@ pub struct Held {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effective {
+pub enum EffectiveState {
     /// Purged.
     Absent,
     Held(Held),
     Run(RunSpec),
 }
 
-pub fn effective(record: &JobRecord) -> Effective {
+pub fn effective(record: &JobRecord) -> EffectiveState {
     if !record.is_alive() {
-        return Effective::Absent;
+        return EffectiveState::Absent;
     }
     let choice = choose_spec(record);
     let is_conflict = !matches!(&choice, Choice::Agreed(_));
     let strongest = record.holds.iter().min_by_key(|(dot, hold)| (&hold.kind, *dot));
     if let Some((_, hold)) = strongest {
-        return Effective::Held(held(record, hold.kind.clone(), hold.reason.clone()));
+        return EffectiveState::Held(held(record, hold.kind.clone(), hold.reason.clone()));
     }
     match choice {
         Choice::Agreed(dot) | Choice::Preferred(dot) => {
             let entry = &record.spec[dot];
-            Effective::Run(RunSpec {
+            EffectiveState::Run(RunSpec {
                 dot: dot.clone(),
                 version: entry.version,
-                spec: with_orders(entry.spec.clone(), record),
+                spec: with_resyncs(entry.spec.clone(), record),
                 is_conflict,
             })
         }
@@ -150,14 +150,14 @@ pub fn effective(record: &JobRecord) -> Effective {
                 "{} concurrent versions differ in what they replicate; edit the job once more",
                 record.spec.len()
             );
-            Effective::Held(held(record, HoldKind::Arbitration, reason.into()))
+            EffectiveState::Held(held(record, HoldKind::Arbitration, reason.into()))
         }
     }
 }
 
 /// Returns `spec` with the resync requests of all live versions added. Job files do not contain these requests, so an edit or a
 /// concurrent resync would otherwise drop them.
-pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
+pub fn with_resyncs(mut spec: Value, record: &JobRecord) -> Value {
     let live = || record.spec.values().map(|entry| &entry.spec);
     let mut orders: Option<BTreeMap<&String, u64>> = None;
     for (table, version) in live().filter_map(|spec| spec.get(RESYNCS)?.as_object()).flatten() {
@@ -195,7 +195,7 @@ fn choose_spec(record: &JobRecord) -> Choice<'_> {
     if record.spec.values().all(|other| other.spec == entry.spec) {
         return Choice::Agreed(newest);
     }
-    if has_one_meaning(record) {
+    if specs_agree(record) {
         // The edits were concurrent, so version numbers cannot order them. Choose the one with the later timestamp.
         let later = record.spec.iter().max_by_key(|(dot, entry)| (&entry.at, *dot));
         return later.map_or(Choice::Undecided, |(dot, _)| Choice::Preferred(dot));
@@ -204,7 +204,7 @@ fn choose_spec(record: &JobRecord) -> Choice<'_> {
 }
 
 /// Whether all live specs replicate the same data, that is, differ only in `LIVE_FIELDS`.
-pub fn has_one_meaning(record: &JobRecord) -> bool {
+pub fn specs_agree(record: &JobRecord) -> bool {
     let mut meanings = record.spec.values().map(|entry| without_live_fields(&entry.spec));
     meanings.next().is_some_and(|first| meanings.all(|meaning| meaning == first))
 }
@@ -225,7 +225,7 @@ fn running_spec(record: &JobRecord) -> Option<&Dot> {
 }
 
 /// Returns the spec that runs, or would run if the job had no holds. Returns `None` while concurrent versions are unresolved.
-pub fn in_force(record: &JobRecord) -> Option<(&Dot, &SpecEntry)> {
+pub fn effective_spec(record: &JobRecord) -> Option<(&Dot, &SpecEntry)> {
     match choose_spec(record) {
         Choice::Agreed(dot) | Choice::Preferred(dot) => record.spec.get_key_value(dot),
         Choice::Undecided => None,

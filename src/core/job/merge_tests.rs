@@ -7,7 +7,7 @@ use super::*;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, Incarnation, JobInstanceId, NodeId};
 use crate::core::job::failure::{Cause, Move, RunId};
-use crate::core::job::operations::{self as operations, Actor, Written};
+use crate::core::job::operations::{self as operations, Actor, WriteResult};
 use crate::core::job::status::ErrorReport;
 
 fn actor(id: &str, next: u64) -> Actor {
@@ -23,10 +23,10 @@ fn name() -> JobName {
     JobName("orders".into())
 }
 
-fn changed(written: Result<Written, operations::OperationError>) -> JobRecord {
+fn changed(written: Result<WriteResult, operations::OperationError>) -> JobRecord {
     match written.expect("is accepted") {
-        Written::Changed(record) => record,
-        Written::Unchanged => panic!("expected a change"),
+        WriteResult::Changed(record) => record,
+        WriteResult::Unchanged => panic!("expected a change"),
     }
 }
 
@@ -59,9 +59,9 @@ fn claimed(record: &JobRecord, epoch: u64, owner: &str) -> JobRecord {
 
 fn kind_of(record: &JobRecord) -> String {
     match effective(record) {
-        Effective::Absent => "absent".into(),
-        Effective::Held(held) => held.kind.as_str().to_owned(),
-        Effective::Run(run) => format!(
+        EffectiveState::Absent => "absent".into(),
+        EffectiveState::Held(held) => held.kind.as_str().to_owned(),
+        EffectiveState::Run(run) => format!(
             "run {}{}",
             run.spec["sink"]["host"],
             if run.is_conflict { " conflict" } else { "" }
@@ -70,7 +70,7 @@ fn kind_of(record: &JobRecord) -> String {
 }
 
 #[test]
-fn a_stop_is_not_lost_to_five_starts_on_the_other_side() {
+fn stop_survives_concurrent_resumes() {
     let base = submitted();
     let stopped = operations::hold(&base, HoldKind::Stop, "maintenance", &mut actor("a", 10)).expect("lives");
     let mut other = base;
@@ -89,7 +89,7 @@ fn a_stop_is_not_lost_to_five_starts_on_the_other_side() {
 }
 
 #[test]
-fn a_stop_and_a_start_on_one_side_leave_the_job_running() {
+fn stop_then_resume_leaves_job_running() {
     let base = submitted();
     let mut a = actor("a", 10);
     let stopped = operations::hold(&base, HoldKind::Stop, "", &mut a).expect("lives");
@@ -98,7 +98,7 @@ fn a_stop_and_a_start_on_one_side_leave_the_job_running() {
 }
 
 #[test]
-fn a_stop_is_not_lost_to_a_concurrent_edit() {
+fn stop_survives_concurrent_edit() {
     let base = submitted();
     let stopped = operations::hold(&base, HoldKind::Stop, "", &mut actor("a", 10)).expect("lives");
     let edited = changed(operations::edit(&base, spec("m1", 5), Some(1), &mut actor("b", 1)));
@@ -106,7 +106,7 @@ fn a_stop_is_not_lost_to_a_concurrent_edit() {
 }
 
 #[test]
-fn a_failed_job_is_lifted_by_restart_and_not_by_resume() {
+fn failed_job_needs_restart_not_resume() {
     let base = submitted();
     let failed = operations::hold(&base, HoldKind::Failed, "PEER2001", &mut actor("a", 10)).expect("lives");
     assert_eq!(
@@ -122,11 +122,11 @@ fn a_failed_job_is_lifted_by_restart_and_not_by_resume() {
 /// Returns a failure cause for the record's current run.
 fn cause(record: &JobRecord) -> Cause {
     let error = ErrorReport::fatal(ErrorCode::LoginRefused, "access denied", "check the password");
-    Cause::new(RunId::of(record).expect("runs"), record.version(), 0, &error)
+    Cause::new(RunId::new(record).expect("runs"), record.version(), 0, &error)
 }
 
 #[test]
-fn a_failed_hold_names_the_incarnation_and_the_version_that_failed() {
+fn failure_records_incarnation_and_version() {
     let edited = changed(operations::edit(&submitted(), spec("m1", 5), None, &mut actor("a", 10)));
     let failed = changed(operations::fail(&edited, "PEER1304 no", cause(&edited), &mut actor("a", 11)));
     assert_eq!(kind_of(&failed), "failed");
@@ -139,7 +139,7 @@ fn a_failed_hold_names_the_incarnation_and_the_version_that_failed() {
 }
 
 #[test]
-fn a_failure_of_what_was_edited_restarted_or_purged_meanwhile_holds_nothing() {
+fn stale_failure_is_ignored() {
     let base = submitted();
     let old = cause(&base);
     let purged = operations::purge(&base, &mut actor("b", 1)).expect("lives");
@@ -157,19 +157,19 @@ fn a_failure_of_what_was_edited_restarted_or_purged_meanwhile_holds_nothing() {
     ];
     for record in newer {
         let told = operations::fail(&record, "old", old.clone(), &mut actor("a", 50));
-        assert_eq!(told, Ok(Written::Unchanged), "{record:?}");
+        assert_eq!(told, Ok(WriteResult::Unchanged), "{record:?}");
     }
     assert!(operations::fail(&purged, "old", old, &mut actor("a", 50)).is_err());
 }
 
 #[test]
-fn concurrent_edits_of_tunables_run_the_newer_and_say_conflict() {
+fn concurrent_tuning_edits_pick_newer_and_flag_conflict() {
     let base = claimed(&submitted(), 1, "n1");
     let left = changed(operations::edit(&base, spec("m1", 5), None, &mut actor("a", 10)));
     let right = changed(operations::edit(&base, spec("m1", 9), None, &mut actor("b", 11)));
     let healed = merge(&left, &right);
     assert_eq!(healed.spec.len(), 2, "both stay visible");
-    let Effective::Run(run) = effective(&healed) else {
+    let EffectiveState::Run(run) = effective(&healed) else {
         panic!("runs")
     };
     assert!(run.is_conflict);
@@ -177,7 +177,7 @@ fn concurrent_edits_of_tunables_run_the_newer_and_say_conflict() {
 }
 
 #[test]
-fn concurrent_edits_of_the_target_keep_the_running_one() {
+fn concurrent_target_edits_keep_running_spec() {
     let base = claimed(&submitted(), 1, "n1");
     let left = changed(operations::edit(&base, spec("m2", 0), None, &mut actor("a", 10)));
     let left = claimed(&left, 2, "n1");
@@ -190,7 +190,7 @@ fn concurrent_edits_of_the_target_keep_the_running_one() {
 }
 
 #[test]
-fn two_different_submits_of_one_name_hold_until_an_operator_decides() {
+fn conflicting_submits_hold_job() {
     let left = submitted();
     let right = changed(operations::submit(
         None,
@@ -211,7 +211,7 @@ fn two_different_submits_of_one_name_hold_until_an_operator_decides() {
 }
 
 #[test]
-fn two_equal_submits_of_one_name_become_one_job() {
+fn identical_submits_merge() {
     let right = changed(operations::submit(
         None,
         &name(),
@@ -223,7 +223,7 @@ fn two_equal_submits_of_one_name_become_one_job() {
 }
 
 #[test]
-fn a_purge_beats_a_concurrent_edit_and_stop_and_the_next_submit_is_a_new_instance() {
+fn purge_wins_over_concurrent_edit_and_stop() {
     let base = submitted();
     let purged = operations::purge(&base, &mut actor("a", 10)).expect("lives");
     let edited = changed(operations::edit(&base, spec("m2", 0), None, &mut actor("b", 1)));
@@ -242,7 +242,7 @@ fn a_purge_beats_a_concurrent_edit_and_stop_and_the_next_submit_is_a_new_instanc
 }
 
 #[test]
-fn purge_and_resubmit_on_both_sides_is_held_like_two_submits() {
+fn concurrent_resubmits_hold_job() {
     let base = submitted();
     let resubmit = |id: &str, target: &str, instance: &str| {
         let gone = operations::purge(&base, &mut actor(id, 10)).expect("lives");
@@ -259,7 +259,7 @@ fn purge_and_resubmit_on_both_sides_is_held_like_two_submits() {
 }
 
 #[test]
-fn the_higher_epoch_owns_and_a_release_stays() {
+fn higher_epoch_wins_and_release_persists() {
     let base = submitted();
     let low = claimed(&base, 1, "n1");
     let high = claimed(&base, 2, "n2");
@@ -272,12 +272,12 @@ fn the_higher_epoch_owns_and_a_release_stays() {
 }
 
 #[test]
-fn an_edit_that_missed_a_version_is_refused() {
+fn stale_edit_is_rejected() {
     let base = submitted();
     let error = operations::edit(&base, spec("m2", 0), Some(7), &mut actor("b", 1));
     assert_eq!(error, Err(operations::OperationError::VersionMoved { found: 1, expected: 7 }));
     let same = operations::edit(&base, spec("m1", 0), None, &mut actor("b", 1));
-    assert_eq!(same, Ok(Written::Unchanged));
+    assert_eq!(same, Ok(WriteResult::Unchanged));
 }
 
 /// One step of a random history: a replica runs an operation, or merges another replica's record.
@@ -322,7 +322,7 @@ fn play(history: &[Step]) -> [JobRecord; 3] {
                 (
                     r,
                     made.ok()
-                        .and_then(|w| if let Written::Changed(x) = w { Some(x) } else { None }),
+                        .and_then(|w| if let WriteResult::Changed(x) = w { Some(x) } else { None }),
                 )
             }
             Step::Edit(r, n) => {
@@ -330,7 +330,7 @@ fn play(history: &[Step]) -> [JobRecord; 3] {
                 (
                     r,
                     made.ok()
-                        .and_then(|w| if let Written::Changed(x) = w { Some(x) } else { None }),
+                        .and_then(|w| if let WriteResult::Changed(x) = w { Some(x) } else { None }),
                 )
             }
             Step::Hold(r, n) => {
@@ -344,9 +344,9 @@ fn play(history: &[Step]) -> [JobRecord; 3] {
             Step::Claim(r, _) => (r, None),
             Step::Move(r, at_ms) => (
                 r,
-                RunId::of(&records[r]).map(|run| {
+                RunId::new(&records[r]).map(|run| {
                     let made = Move::new(run, NodeId(format!("n{r}")), at_ms, "lost");
-                    operations::moved(&records[r], made)
+                    operations::record_move(&records[r], made)
                 }),
             ),
             Step::Hear(r, from) => (r, Some(merge(&records[r], &records[from]))),
@@ -371,7 +371,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stop_survives_whatever_others_did_without_seeing_it(history in steps()) {
+    fn stop_survives_any_concurrent_operation(history in steps()) {
         let [a, b, c] = play(&history);
         prop_assume!(a.is_alive());
         let stopped = operations::hold(&a, HoldKind::Stop, "", &mut actor("z", 1)).expect("lives");
@@ -380,7 +380,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_reads_back_from_json(history in steps()) {
+    fn record_round_trips_through_json(history in steps()) {
         for record in play(&history) {
             let text = serde_json::to_string(&record).expect("writes");
             prop_assert_eq!(serde_json::from_str::<JobRecord>(&text).expect("reads"), record);
@@ -389,14 +389,14 @@ proptest! {
 }
 
 #[test]
-fn orders_to_copy_tables_again_that_were_given_at_the_same_time_all_count() {
+fn concurrent_resyncs_are_all_kept() {
     let base = submitted();
     let order = |record: &JobRecord, table: &str, who: &str| {
         let table = crate::core::table::schema::TableName::new("s", table);
         changed(operations::resync(record, &[table], &mut actor(who, 9)))
     };
     let both = merge(&order(&base, "a", "b"), &order(&base, "b", "c"));
-    let Effective::Run(run) = effective(&both) else {
+    let EffectiveState::Run(run) = effective(&both) else {
         panic!("two orders mean one thing")
     };
     assert_eq!(run.spec["resyncs"], json!({"s.a": 2, "s.b": 2}));

@@ -10,7 +10,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
 use crate::core::job::merge::{
-    RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_lasting_fields, with_orders,
+    RESYNCS, claim_order, effective_spec, merge_history, merge_past, specs_agree, with_persistent_fields, with_resyncs,
 };
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
@@ -19,7 +19,7 @@ use crate::core::job::spec::{ChosenPeer, Preferences, Task};
 use crate::core::job::versions::{self, past_of};
 use crate::core::redactable::Redactable;
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::table::schema::TableName;
 
 /// The author of an operation: its identity, its next unused counter, and display information.
@@ -63,10 +63,10 @@ impl Actor {
 
     fn note(&self, record: &mut JobRecord, dot: Dot, what: &str, note: impl Into<Redactable>) {
         let version = record.version();
-        self.note_at(record, version, dot, what, note);
+        self.record_at(record, version, dot, what, note);
     }
 
-    fn note_at(&self, record: &mut JobRecord, version: u64, dot: Dot, what: &str, note: impl Into<Redactable>) {
+    fn record_at(&self, record: &mut JobRecord, version: u64, dot: Dot, what: &str, note: impl Into<Redactable>) {
         let (at, author) = (self.at.clone(), self.author.clone());
         let entry = HistoryEntry {
             version,
@@ -105,7 +105,7 @@ pub enum OperationError {
 
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "made once per command and taken apart at once")]
-pub enum Written {
+pub enum WriteResult {
     /// The spec is identical, so there is nothing to store.
     Unchanged,
     Changed(JobRecord),
@@ -118,12 +118,12 @@ pub fn submit(
     spec: Value,
     instance: JobInstanceId,
     actor: &mut Actor,
-) -> Result<Written, OperationError> {
+) -> Result<WriteResult, OperationError> {
     if let Some(old) = current.filter(|record| record.is_alive()) {
-        let spec = with_orders(spec, old);
+        let spec = with_resyncs(spec, old);
         let is_same = !old.spec.is_empty() && old.spec.values().all(|entry| entry.spec == spec);
         return if is_same {
-            Ok(Written::Unchanged)
+            Ok(WriteResult::Unchanged)
         } else {
             Err(OperationError::Exists { found: old.version() })
         };
@@ -138,23 +138,28 @@ pub fn submit(
     let dot = actor.dot(&mut record);
     record.spec.insert(dot.clone(), entry(spec, 1, actor));
     actor.note(&mut record, dot, "submit", "");
-    Ok(Written::Changed(current.into_iter().fold(record, with_lasting_fields)))
+    Ok(WriteResult::Changed(current.into_iter().fold(record, with_persistent_fields)))
 }
 
 /// Replaces all live specs with `spec`. Holds are unchanged.
-pub fn edit(record: &JobRecord, spec: Value, expect_version: Option<u64>, actor: &mut Actor) -> Result<Written, OperationError> {
-    let record = living(record)?;
+pub fn edit(
+    record: &JobRecord,
+    spec: Value,
+    expect_version: Option<u64>,
+    actor: &mut Actor,
+) -> Result<WriteResult, OperationError> {
+    let record = require_live(record)?;
     let found = record.version();
     if let Some(expected) = expect_version.filter(|expected| *expected != found) {
         return Err(OperationError::VersionMoved { found, expected });
     }
-    let spec = with_orders(spec, &record);
+    let spec = with_resyncs(spec, &record);
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
 /// Requests a resync of `tables` by writing a new version. Fails while concurrent versions differ in what they replicate.
-pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<Written, OperationError> {
-    let (record, mut spec) = decided(record)?;
+pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
+    let (record, mut spec) = resolved_spec(record)?;
     let version = record.version() + 1;
     if let Some(fields) = spec.as_object_mut() {
         let orders = fields.entry(RESYNCS).or_insert_with(|| Value::Object(Map::new()));
@@ -168,18 +173,23 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
 
 /// Applies `settings` to the effective spec and writes a new version. Fails while concurrent versions differ in what they
 /// replicate.
-pub fn set(record: &JobRecord, settings: &[Setting], actor: &mut Actor) -> Result<Written, OperationError> {
-    let (record, mut spec) = decided(record)?;
+pub fn set(record: &JobRecord, settings: &[Setting], actor: &mut Actor) -> Result<WriteResult, OperationError> {
+    let (record, mut spec) = resolved_spec(record)?;
     for setting in settings {
-        setting.put(&mut spec);
+        setting.apply_to(&mut spec);
     }
     let words: Vec<String> = settings.iter().map(ToString::to_string).collect();
     Ok(replace(record, spec, actor, "set", &words.join(", ")))
 }
 
 /// Writes a new version that sets or clears the peer that an operator chose for `task`.
-pub fn prefer(record: &JobRecord, task: Task, chosen: Option<ChosenPeer>, actor: &mut Actor) -> Result<Written, OperationError> {
-    let (record, mut spec) = decided(record)?;
+pub fn prefer(
+    record: &JobRecord,
+    task: Task,
+    chosen: Option<ChosenPeer>,
+    actor: &mut Actor,
+) -> Result<WriteResult, OperationError> {
+    let (record, mut spec) = resolved_spec(record)?;
     let note = match &chosen {
         Some(ChosenPeer { name, is_moving: true }) => format!("the {} task goes to {name}", task.as_str()),
         Some(ChosenPeer { name, .. }) => format!("the {} task prefers {name}", task.as_str()),
@@ -197,27 +207,27 @@ pub fn prefer(record: &JobRecord, task: Task, chosen: Option<ChosenPeer>, actor:
 }
 
 /// Returns the record and its effective spec. Fails if concurrent versions differ in what they replicate.
-fn decided(record: &JobRecord) -> Result<(JobRecord, Value), OperationError> {
-    let record = living(record)?;
-    let base = in_force(&record).filter(|_| has_one_meaning(&record));
+fn resolved_spec(record: &JobRecord) -> Result<(JobRecord, Value), OperationError> {
+    let record = require_live(record)?;
+    let base = effective_spec(&record).filter(|_| specs_agree(&record));
     let (_, base) = base.ok_or(OperationError::Undecided {
         count: record.spec.len(),
     })?;
-    let spec = with_orders(base.spec.clone(), &record);
+    let spec = with_resyncs(base.spec.clone(), &record);
     Ok((record, spec))
 }
 
 /// Writes the spec of an earlier version as a new version.
-pub fn revert(record: &JobRecord, version: u64, actor: &mut Actor) -> Result<Written, OperationError> {
-    let record = living(record)?;
-    let spec = with_orders(versions::spec_of(&record, version)?.clone(), &record);
+pub fn revert(record: &JobRecord, version: u64, actor: &mut Actor) -> Result<WriteResult, OperationError> {
+    let record = require_live(record)?;
+    let spec = with_resyncs(versions::spec_of(&record, version)?.clone(), &record);
     Ok(replace(record, spec, actor, "revert", &format!("to version {version}")))
 }
 
 /// Makes `spec` the only live spec, and moves the replaced specs to `past`.
-pub(crate) fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, note: &str) -> Written {
+pub(crate) fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, note: &str) -> WriteResult {
     if record.spec.len() == 1 && record.spec.values().all(|entry| entry.spec == spec) {
-        return Written::Unchanged;
+        return WriteResult::Unchanged;
     }
     let next = record.version() + 1;
     let dot = actor.dot(&mut record);
@@ -225,12 +235,12 @@ pub(crate) fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, wha
     record.spec.clear();
     record.spec.insert(dot.clone(), entry(spec, next, actor));
     actor.note(&mut record, dot, what, note);
-    Written::Changed(record)
+    WriteResult::Changed(record)
 }
 
 /// Adds a hold to the job. It replaces the record's holds of the same kind, so that repeated stops do not accumulate.
 pub fn hold(record: &JobRecord, kind: HoldKind, reason: &str, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    put_hold(record, actor.hold(kind, reason.into()), actor)
+    add_hold(record, actor.hold(kind, reason.into()), actor)
 }
 
 /// Stops a job whose cut-over is committed.
@@ -239,7 +249,7 @@ pub fn retire(record: &JobRecord, reason: &str, actor: &mut Actor) -> Result<Job
         is_cutover: true,
         ..actor.hold(HoldKind::Stop, reason.into())
     };
-    put_hold(record, hold, actor)
+    add_hold(record, hold, actor)
 }
 
 /// Stops a job and hides it from Nomad's API. The job's position is kept, which matches DTLE's behavior after a purge.
@@ -248,11 +258,11 @@ pub fn hide(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operatio
         is_hidden: true,
         ..actor.hold(HoldKind::Stop, "purged through Nomad's API".into())
     };
-    put_hold(record, hold, actor)
+    add_hold(record, hold, actor)
 }
 
-pub(crate) fn put_hold(record: &JobRecord, new: Hold, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    let mut record = living(record)?;
+pub(crate) fn add_hold(record: &JobRecord, new: Hold, actor: &mut Actor) -> Result<JobRecord, OperationError> {
+    let mut record = require_live(record)?;
     let dot = actor.dot(&mut record);
     record.holds.retain(|_, hold| {
         hold.kind != new.kind || hold.cause.is_some() != new.cause.is_some() || hold.mirror.is_some() != new.mirror.is_some()
@@ -269,9 +279,9 @@ pub fn fail(
     reason: impl Into<Redactable>,
     cause: Cause,
     actor: &mut Actor,
-) -> Result<Written, OperationError> {
-    if RunId::of(&living(record)?).as_ref() != Some(&cause.run) {
-        return Ok(Written::Unchanged);
+) -> Result<WriteResult, OperationError> {
+    if RunId::new(&require_live(record)?).as_ref() != Some(&cause.run) {
+        return Ok(WriteResult::Unchanged);
     }
     let (kind, reason) = match cause.error.code {
         ErrorCode::JobCompleted => (HoldKind::Done, reason.into()),
@@ -283,11 +293,11 @@ pub fn fail(
         cause: Some(Box::new(cause)),
         ..actor.hold(kind, reason)
     };
-    Ok(Written::Changed(put_hold(record, hold, actor)?))
+    Ok(WriteResult::Changed(add_hold(record, hold, actor)?))
 }
 
 /// Records that a peer gave up the sink so that another peer can try. A move from another incarnation is ignored.
-pub fn moved(record: &JobRecord, made: Move) -> JobRecord {
+pub fn record_move(record: &JobRecord, made: Move) -> JobRecord {
     let mut record = record.clone();
     if record.is_alive() && made.run.incarnation == record.incarnation {
         record.moves = merge_moves(&record.moves, &[made]);
@@ -298,7 +308,7 @@ pub fn moved(record: &JobRecord, made: Move) -> JobRecord {
 /// Implements `resume`: lifts all pauses and stops in the record, but not failures. Lifting the pause before a schema change
 /// approves that change.
 pub fn release(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    let mut record = living(record)?;
+    let mut record = require_live(record)?;
     let dot = actor.dot(&mut record);
     let asks = |hold: &Hold| {
         hold.cause
@@ -314,7 +324,7 @@ pub fn release(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Opera
 /// Asks the owner to restart its tasks. Also lifts the holds that were caused by a failure, completion, a conflict or a schema
 /// change. Holds set by operators remain.
 pub fn restart(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    let mut record = living(record)?;
+    let mut record = require_live(record)?;
     let dot = actor.dot(&mut record);
     record
         .holds
@@ -325,11 +335,11 @@ pub fn restart(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Opera
 }
 
 /// Adds a request to skip one source transaction. An existing request for that transaction is left unchanged.
-pub fn skip(record: &JobRecord, gtid: &Gtid, reason: &str, actor: &mut Actor) -> Result<Written, OperationError> {
-    let mut record = living(record)?;
+pub fn skip(record: &JobRecord, gtid: &TransactionId, reason: &str, actor: &mut Actor) -> Result<WriteResult, OperationError> {
+    let mut record = require_live(record)?;
     let text = gtid.to_string();
     if record.skips.contains_key(&text) {
-        return Ok(Written::Unchanged);
+        return Ok(WriteResult::Unchanged);
     }
     let order = Skip {
         at: actor.at.clone(),
@@ -341,12 +351,12 @@ pub fn skip(record: &JobRecord, gtid: &Gtid, reason: &str, actor: &mut Actor) ->
     record.skips = skip::merge(&record.skips, &[(text, order)].into());
     let dot = actor.dot(&mut record);
     actor.note(&mut record, dot, "skip", &note);
-    Ok(Written::Changed(record))
+    Ok(WriteResult::Changed(record))
 }
 
 /// Ends the incarnation. The tombstone keeps the history and the cut-overs.
 pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    let old = living(record)?;
+    let old = require_live(record)?;
     let mut gone = JobRecord {
         name: old.name.clone(),
         incarnation: Incarnation(old.incarnation.0 + 1),
@@ -354,8 +364,8 @@ pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operati
     };
     gone.history = old.history.clone();
     let dot = actor.dot(&mut gone);
-    actor.note_at(&mut gone, old.version(), dot, "purge", "");
-    Ok(with_lasting_fields(gone, &old))
+    actor.record_at(&mut gone, old.version(), dot, "purge", "");
+    Ok(with_persistent_fields(gone, &old))
 }
 
 /// Returns the record to write for a restore; `None` if the cluster already has a record with this name. A job that could still
@@ -384,7 +394,7 @@ pub fn claim(record: &JobRecord, claim: Claim) -> JobRecord {
     record
 }
 
-fn living(record: &JobRecord) -> Result<JobRecord, OperationError> {
+fn require_live(record: &JobRecord) -> Result<JobRecord, OperationError> {
     if record.is_alive() {
         Ok(record.clone())
     } else {

@@ -10,7 +10,7 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 
 /// Validates a job's two-way settings without its reverse job. Returns `None` if they are valid.
-pub(crate) fn own_fault(spec: &JobSpec) -> Option<Fault> {
+pub(crate) fn validate(spec: &JobSpec) -> Option<Fault> {
     let sink = spec.sink.as_mysql()?;
     let is_filtered = !spec.selection.skip.is_empty()
         || spec

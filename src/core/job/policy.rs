@@ -47,7 +47,7 @@ impl RestartPolicy {
 
     /// Returns the sum of all retry delays. `interval_ms` must be longer than this, or `attempts` failures could never occur
     /// within one window.
-    pub fn attempts_take(&self) -> Duration {
+    pub fn total_delay(&self) -> Duration {
         let delays = (1..=self.attempts).map(|failures| self.delay(failures));
         delays.fold(Duration::ZERO, Duration::saturating_add)
     }
@@ -84,15 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_up_to_their_limit_however_many_failures_there_were() {
+    fn delays_double_up_to_limit() {
         let policy = RestartPolicy::default();
         let seconds: Vec<u64> = [1, 2, 5, 6, 7, 1000].map(|n| policy.delay(n).as_secs()).to_vec();
         assert_eq!(seconds, [1, 2, 16, 30, 30, 30]);
-        assert_eq!(policy.attempts_take(), Duration::from_secs(31));
+        assert_eq!(policy.total_delay(), Duration::from_secs(31));
     }
 
     #[test]
-    fn a_policy_of_a_newer_version_with_fewer_fields_reads_with_the_defaults() {
+    fn missing_fields_use_defaults() {
         let read: RestartPolicy = serde_json::from_str(r#"{"attempts": 2}"#).expect("reads");
         assert_eq!((read.attempts, read.interval_ms), (2, 600_000));
     }

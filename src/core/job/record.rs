@@ -283,7 +283,7 @@ const APPLIED_BYTES_MAX: usize = 1000;
 
 impl LastProgress {
     /// Summarizes the last status of a sink that stopped at `at_ms`. Returns `None` if the sink never measured its lag.
-    pub fn of(status: &SinkStatus, at_ms: u64) -> Option<Self> {
+    pub fn new(status: &SinkStatus, at_ms: u64) -> Option<Self> {
         let is_short = status.applied.len() <= APPLIED_BYTES_MAX;
         Some(Self {
             epoch: status.epoch,
@@ -445,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_of_a_newer_version_survive_at_every_level() {
+    fn unknown_fields_survive_at_every_level() {
         let text = r#"{"name":"orders","incarnation":1,"instance":"aa","vv":{"a":3},"future":{"x":[1,2]},
             "spec":{"a:1":{"spec":{"k":1},"version":1,"at":"t","author":"me","note":"n"}},
             "holds":{"a:2":{"kind":"guard","reason":"r","at":"t","author":"me","until":9}},"restart":0,
@@ -463,20 +463,20 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_stands_falls_behind_by_the_clock() {
+    fn stopped_job_lag_grows_with_time() {
         let status = SinkStatus {
             lag_ms: Some(500),
             applied: "u:1-9,".repeat(1000),
             ..SinkStatus::default()
         };
-        let last = LastProgress::of(&status, 10_000).expect("the lag was known");
+        let last = LastProgress::new(&status, 10_000).expect("the lag was known");
         assert_eq!((last.lag_ms(10_000), last.lag_ms(70_000), last.lag_ms(0)), (500, 60_500, 500));
         assert_eq!(last.applied, "", "too long for a record");
-        assert_eq!(LastProgress::of(&SinkStatus::default(), 1), None);
+        assert_eq!(LastProgress::new(&SinkStatus::default(), 1), None);
     }
 
     #[test]
-    fn a_dot_reads_back() {
+    fn dot_round_trips() {
         let dot = Dot {
             actor: "n:1".into(),
             counter: 7,

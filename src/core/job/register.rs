@@ -73,7 +73,7 @@ mod tests {
     use crate::core::job::merge::merge;
 
     #[test]
-    fn after_a_partition_both_sides_have_the_later_value() {
+    fn later_value_wins_after_partition() {
         let [early, late] = [(9, "z"), (10, "a")].map(|(version, primary)| {
             let group = DatabaseGroup {
                 version,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::size::{show_rate, show_size, show_time};
+use crate::core::size::{format_rate, format_size, format_time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
@@ -46,12 +46,12 @@ impl Setting {
     }
 
     /// Whether the setting affects how conflicts are detected or resolved.
-    pub fn is_about_conflicts(self) -> bool {
+    pub fn affects_conflicts(self) -> bool {
         matches!(self, Self::Check(_) | Self::OnConflict(_))
     }
 
     /// Writes the value into a spec, preserving fields that this version does not know.
-    pub fn put(self, spec: &mut Value) {
+    pub fn apply_to(self, spec: &mut Value) {
         let (section, field, value) = self.parts();
         let Some(fields) = spec.as_object_mut() else { return };
         let section = fields.entry(section.to_owned()).or_insert_with(|| Value::Object(Map::new()));
@@ -73,12 +73,12 @@ fn word(value: &impl serde::Serialize) -> Value {
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Rate(bytes) => write!(f, "link.rate = {}", show_rate(*bytes)),
-            Self::BatchBytes(bytes) => write!(f, "link.batch_bytes = {}", show_size(*bytes)),
-            Self::BatchDelayMs(ms) => write!(f, "link.batch_delay = {}", show_time(Duration::from_millis(*ms))),
+            Self::Rate(bytes) => write!(f, "link.rate = {}", format_rate(*bytes)),
+            Self::BatchBytes(bytes) => write!(f, "link.batch_bytes = {}", format_size(*bytes)),
+            Self::BatchDelayMs(ms) => write!(f, "link.batch_delay = {}", format_time(Duration::from_millis(*ms))),
             Self::Connections(count) => write!(f, "apply.connections = {count}"),
             Self::GroupTransactions(count) => write!(f, "apply.group_transactions = {count}"),
-            Self::GroupBytes(bytes) => write!(f, "apply.group_bytes = {}", show_size(*bytes)),
+            Self::GroupBytes(bytes) => write!(f, "apply.group_bytes = {}", format_size(*bytes)),
             Self::Check(check) => write!(f, "apply.check = {}", word(check)),
             Self::OnConflict(what) => write!(f, "sink.on_conflict = {}", word(what)),
         }
@@ -92,10 +92,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_changes_its_field_and_nothing_else() {
+    fn setting_changes_its_field_and_nothing_else() {
         let mut spec = json!({"name": "orders", "link": {"rate_bytes": 0, "later": true}});
-        Setting::Rate(10_000_000).put(&mut spec);
-        Setting::GroupBytes(1 << 20).put(&mut spec);
+        Setting::Rate(10_000_000).apply_to(&mut spec);
+        Setting::GroupBytes(1 << 20).apply_to(&mut spec);
         let expected = json!({
             "name": "orders", "link": {"rate_bytes": 10_000_000, "later": true}, "apply": {"group_bytes": 1 << 20}
         });
@@ -103,16 +103,16 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_the_default_leaves_no_trace() {
+    fn default_value_is_not_stored() {
         let mut spec = json!({"sink": {}, "apply": {}});
-        Setting::OnConflict(OnConflict::SourceWins).put(&mut spec);
-        Setting::Check(RowCheck::Image).put(&mut spec);
+        Setting::OnConflict(OnConflict::SourceWins).apply_to(&mut spec);
+        Setting::Check(RowCheck::Image).apply_to(&mut spec);
         assert_eq!(
             spec,
             json!({"sink": {"on_conflict": "source-wins"}, "apply": {"check": "image"}})
         );
-        Setting::OnConflict(OnConflict::Pause).put(&mut spec);
-        Setting::Check(RowCheck::Key).put(&mut spec);
+        Setting::OnConflict(OnConflict::Pause).apply_to(&mut spec);
+        Setting::Check(RowCheck::Key).apply_to(&mut spec);
         assert_eq!(spec, json!({"sink": {}, "apply": {}}));
     }
 }

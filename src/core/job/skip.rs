@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::job::record::{Extra, canonical_json};
 use crate::core::stream::catalog::CatalogChange;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
 use crate::core::table::schema::TableSchema;
 
@@ -47,9 +47,9 @@ pub fn merge(a: &Skips, b: &Skips) -> Skips {
 }
 
 /// Returns the skipped transactions as a GTID set, ignoring keys that cannot be parsed.
-pub fn set_of(skips: &Skips) -> GtidSet {
-    let mut set = GtidSet::default();
-    for gtid in skips.keys().filter_map(|text| Gtid::parse(text).ok()) {
+pub fn set_of(skips: &Skips) -> TransactionSet {
+    let mut set = TransactionSet::default();
+    for gtid in skips.keys().filter_map(|text| TransactionId::parse(text).ok()) {
         set.add(&gtid);
     }
     set
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gives_rows_another_form_cannot_be_skipped() {
+    fn ddl_that_changes_row_layout_cannot_be_skipped() {
         let (known, name) = (table_with_key(), table_with_key().name);
         let known = [known];
         let execute = || {
@@ -161,7 +161,7 @@ mod tests {
         // Run fewer cases, because each merges a few hundred requests eight times.
         #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
         #[test]
-        fn orders_of_several_peers_join_in_any_order(a in some_skips(), b in some_skips(), c in some_skips()) {
+        fn skip_merge_is_order_independent(a in some_skips(), b in some_skips(), c in some_skips()) {
             let left = merge(&merge(&a, &b), &c);
             prop_assert_eq!(&left, &merge(&a, &merge(&c, &b)));
             prop_assert_eq!(&left, &merge(&left, &b));

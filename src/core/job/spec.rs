@@ -19,7 +19,7 @@ use crate::core::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::Selection;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::ContinuousSpec;
@@ -164,7 +164,7 @@ pub struct SourceSpec {
     #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub snapshot: SnapshotSpec,
+    pub snapshot: CopySpec,
     /// Maximum size of the relay log on the source task's peer, in bytes; `None` if the job has no relay log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay_bytes: Option<u64>,
@@ -185,7 +185,7 @@ impl SourceSpec {
 
 /// `[source.snapshot]` of a job file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SnapshotSpec {
+pub struct CopySpec {
     /// Number of tables that are copied concurrently.
     pub parallel: u64,
     /// Rows per chunk; 0 sizes each chunk so that the source reads it in about 200 ms.
@@ -195,7 +195,7 @@ pub struct SnapshotSpec {
     pub max_threads_running: ThreadLimit,
 }
 
-impl Default for SnapshotSpec {
+impl Default for CopySpec {
     /// Copies two tables at a time, so that the source's disks stay busy while one table waits for the stream (a guess).
     fn default() -> Self {
         Self {
@@ -440,7 +440,7 @@ pub enum StartPoint {
     /// Streams changes from the source's current position, without a copy.
     Now,
     /// These transactions are already on the target; streaming starts after them.
-    Gtid(GtidSet),
+    Gtid(TransactionSet),
     /// Everything before this position is already on the target.
     File(BinlogPosition),
     /// Everything that was committed before this time, in seconds since 1970, is already on the target.
@@ -601,7 +601,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_stored_sink_comes_back_with_the_same_bytes() {
+    fn stored_sink_round_trips_exactly() {
         for text in STORED {
             let sink: SinkTaskSpec = serde_json::from_str(text).expect("reads");
             assert_eq!(serde_json::to_string(&sink).expect("writes"), text);

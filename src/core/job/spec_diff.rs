@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::core::job::job_file::JobFile;
 use crate::core::job::spec::JobSpec;
-use crate::core::size::{show_rate, show_size, show_time};
+use crate::core::size::{format_rate, format_size, format_time};
 
 /// Path of `link.rate` in the stored spec.
 const RATE: &str = "link.rate_bytes";
@@ -34,7 +34,7 @@ pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference
     if found.iter().any(|field| structured_key(&field.path).is_some())
         && let [Ok(old), Ok(new)] = [old, new].map(JobSpec::deserialize)
     {
-        let files = [JobFile::of(&old), JobFile::of(&new)];
+        let files = [JobFile::new(&old), JobFile::new(&new)];
         for field in &mut found {
             if let Some(key) = structured_key(&field.path) {
                 field.text = structured_difference(&key, &files);
@@ -163,9 +163,9 @@ pub(crate) fn key_in_file(path: &str) -> String {
 /// Formats a number with the unit that job.toml uses for the field. Other values are formatted as stored.
 fn value_in_file(path: &str, value: &Value) -> String {
     match value.as_u64() {
-        Some(rate) if path == RATE => show_rate(rate),
-        Some(ms) if path.ends_with("_ms") => show_time(Duration::from_millis(ms)),
-        Some(bytes) if path.ends_with("_bytes") => show_size(bytes),
+        Some(rate) if path == RATE => format_rate(rate),
+        Some(ms) if path.ends_with("_ms") => format_time(Duration::from_millis(ms)),
+        Some(bytes) if path.ends_with("_bytes") => format_size(bytes),
         None if value.is_null() => "not set".to_owned(),
         _ => value.to_string(),
     }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_never_shown() {
+    fn password_is_never_shown() {
         let old = json!({"source": {"endpoint": {"password": {"text": "alpha"}}}});
         let new = json!({"source": {"endpoint": {"password": {"text": "omega"}}}});
         assert_eq!(differences(&old, &new), ["source.password differs"]);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::job::status::{SinkPhase, SinkStatus, SourceStatus};
 use crate::core::link::wait_clock::WaitTime;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::lag::BEHIND_MS;
 
 /// A stage counts as a bottleneck if changes wait for it at least this percentage of the time.
@@ -59,11 +59,11 @@ pub struct JobStages {
 
 impl JobStages {
     /// Computes the backlogs from both tasks' reports. Returns `None` if the sink is starting or blocked.
-    pub fn of(source: &SourceStatus, sink: &SinkStatus) -> Option<Self> {
+    pub fn new(source: &SourceStatus, sink: &SinkStatus) -> Option<Self> {
         if sink.phase == SinkPhase::Starting || sink.reason.is_some() {
             return None;
         }
-        let parse = |text: &str| GtidSet::parse(text).ok();
+        let parse = |text: &str| TransactionSet::parse(text).ok();
         let (received, mut read) = (parse(&sink.received)?, parse(&source.read)?);
         // The source task's report may be older than the sink's, so count everything received as read.
         read.union(&received);
@@ -142,11 +142,11 @@ mod tests {
             target_wait,
             ..SinkStatus::default()
         };
-        JobStages::of(&source, &sink).expect("rows flow")
+        JobStages::new(&source, &sink).expect("rows flow")
     }
 
     #[test]
-    fn a_transaction_waits_in_front_of_one_stage_even_if_the_reports_differ_in_age() {
+    fn backlog_counts_each_transaction_once() {
         for (positions, expected) in [([100, 60, 50, 45], [40, 10, 5]), ([100, 30, 50, 45], [50, 0, 5])] {
             let JobStages { read, send, apply, .. } = stages(0, positions, [0; 4]);
             assert_eq!([read, send, apply].map(|stage| stage.transactions), expected.map(Some));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bottleneck_is_the_last_stage_that_is_waited_for_or_else_the_longest_queue() {
+    fn bottleneck_is_chosen_by_wait_then_queue_length() {
         for (positions, waits, expected) in [
             ([900, 30, 20, 10], [0, 40, 60, 100], Bottleneck::Target),
             ([900, 30, 20, 10], [95, 0, 0, 10], Bottleneck::RateLimit),

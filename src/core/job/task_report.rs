@@ -132,7 +132,7 @@ pub struct VerifyBrief {
 const BRIEF_ERROR_BYTES_MAX: usize = 200;
 
 impl TaskBrief {
-    pub fn of(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
+    pub fn new(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;
         let newest = newest.filter(|_| is_starting).map(|error| &error.text);
         Self {
@@ -143,7 +143,7 @@ impl TaskBrief {
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
             rows_per_s: status.rows_per_s.max(0.0) as u64,
-            error: status.reason.as_ref().or(newest).map(|text| text.map(cut)),
+            error: status.reason.as_ref().or(newest).map(|text| text.map(truncate)),
             scope: status.scope.clone(),
             verify: status.verification.as_ref().map(|report| VerifyBrief {
                 differences: report.differences(),
@@ -154,7 +154,7 @@ impl TaskBrief {
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let mut end = text.len().min(BRIEF_ERROR_BYTES_MAX);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -169,7 +169,7 @@ mod tests {
     use crate::core::error_code::ErrorCode;
 
     #[test]
-    fn the_errors_of_several_peers_are_reported_in_their_order() {
+    fn merged_errors_are_chronological() {
         let report = |times: &[&str]| TaskReport {
             errors: times.iter().map(|at| error(at, at)).collect(),
             ..TaskReport::default()
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_error_is_listed_once_with_how_often_and_since_when() {
+    fn repeated_errors_are_collapsed() {
         let report = |errors: &[(&str, &str)]| {
             let mut report = TaskReport::default();
             for (at, text) in errors {
@@ -207,9 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn a_brief_is_small_whatever_the_error_says() {
+    fn brief_size_is_bounded() {
         let error = error("", &"é".repeat(5000));
-        let brief = TaskBrief::of(Incarnation(1), &SinkStatus::default(), Some(&error));
+        let brief = TaskBrief::new(Incarnation(1), &SinkStatus::default(), Some(&error));
         let json = serde_json::to_string(&brief).unwrap();
         assert!(json.len() < 1024, "{} bytes", json.len());
     }

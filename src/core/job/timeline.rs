@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn missed_steps_are_unknown_and_a_step_has_one_sample() {
+    fn one_sample_per_step_with_gaps_unknown() {
         let mut timeline = timeline([0]);
         timeline.record(STEP * 3, lag(7));
         timeline.record(STEP * 3, lag(8));
@@ -150,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn the_trend_is_the_growth_of_the_lag_per_second() {
+    fn trend_is_lag_growth_per_second() {
         let (growing, falling) = (timeline([5_000, 10_000, 15_000]), timeline([90_000, 15_000]));
         assert_eq!((growing.lag_trend(), falling.lag_trend()), (Some(1000), Some(-15_000)));
     }
 
     #[test]
-    fn a_stall_lasts_from_its_first_sample_until_the_job_runs() {
+    fn tracks_stall_duration() {
         let mut timeline = Timeline::default();
         let lasted = [(0, true), (1, true), (2, false)].map(|(step, is_stalled)| {
             timeline.record(STEP * step, JobSample { is_stalled, ..lag(0) });

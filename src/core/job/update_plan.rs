@@ -52,7 +52,7 @@ const LIVE: [&str; 14] = [
 
 /// Spec paths, including their subfields, that affect the preflight checks. If one of them changes, the source and target must be
 /// checked again.
-const OF_DATABASES: [&str; 18] = [
+const DATABASE_FIELDS: [&str; 18] = [
     "selection",
     "sink.drop_triggers",
     "sink.endpoint",
@@ -172,7 +172,7 @@ pub(crate) fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec
 /// Returns the impact of a field that has Kafka-specific rules; `None` for other fields, and for jobs that do not write to Kafka.
 fn kafka_impact(path: &str, old: &Value, new: &Value, standing: UpdateBase) -> Option<(Impact, &'static str)> {
     let records = |spec: &Value| RecordSpec::deserialize(&spec["sink"]["records"]).ok();
-    let moves_keys = records(old)?.moves_keys(&records(new)?);
+    let moves_keys = records(old)?.changes_keys(&records(new)?);
     if is_below(path, "sink.endpoint") {
         // All brokers lead to the same cluster, so the list may change. A broker of a different cluster is rejected later,
         // because that cluster lacks the meta topic.
@@ -210,7 +210,7 @@ pub(crate) fn fixed_part(spec: &Value) -> Value {
 
 /// Returns the part of the spec that tasks read only at startup. The tasks restart when it changes.
 pub(crate) fn restarting_part(spec: &Value) -> Value {
-    without("", spec, &|path| is_live(path) || is_of_scope(path))
+    without("", spec, &|path| is_live(path) || affects_scope(path))
 }
 
 fn without(path: &str, value: &Value, is_left_out: &impl Fn(&str) -> bool) -> Value {
@@ -244,10 +244,10 @@ pub enum Recheck {
 /// Returns what has to be checked again for an update with these differences.
 pub(crate) fn recheck(differences: &[Difference], standing: UpdateBase) -> Recheck {
     let mut paths = differences.iter().map(|difference| difference.path.as_str());
-    if !paths.clone().any(is_of_databases) {
+    if !paths.clone().any(affects_databases) {
         return Recheck::None;
     }
-    let has_other_tables = paths.clone().any(is_of_scope);
+    let has_other_tables = paths.clone().any(affects_scope);
     let is_other_target = paths.any(|path| ["sink.endpoint.host", "sink.endpoint.port"].contains(&path));
     if standing == UpdateBase::Fresh || is_other_target {
         Recheck::Everything
@@ -259,15 +259,15 @@ pub(crate) fn recheck(differences: &[Difference], standing: UpdateBase) -> Reche
 }
 
 /// Whether a change to `path` requires checking the databases again.
-fn is_of_databases(path: &str) -> bool {
-    OF_DATABASES.into_iter().any(|above| is_below(path, above))
+fn affects_databases(path: &str) -> bool {
+    DATABASE_FIELDS.into_iter().any(|above| is_below(path, above))
 }
 
 fn is_live(path: &str) -> bool {
     LIVE.into_iter().any(|above| is_below(path, above))
 }
 
-fn is_of_scope(path: &str) -> bool {
+fn affects_scope(path: &str) -> bool {
     SCOPE.into_iter().any(|above| is_below(path, above))
 }
 
@@ -300,7 +300,7 @@ fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
             Impact::NewCopy,
             "the data on the target was written with the old value: purge the job and submit it again",
         ),
-        _ if is_of_scope(path) => (
+        _ if affects_scope(path) => (
             Impact::CopyTables,
             "new and changed tables are copied while the others keep streaming; tables removed from the job remain on the target",
         ),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn each_field_has_its_class_while_the_job_runs_while_it_is_idle_and_before_it_ever_ran() {
+    fn impact_depends_on_field_and_job_state() {
         use Impact::{CopyTables, Live, NewCopy, Refused, Restart};
         let cases = [
             ("/source/endpoint/host", json!("c"), Refused, Refused),
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_databases_are_checked_again_when_they_decide() {
+    fn database_changes_trigger_recheck() {
         let of = |pointer: &str, value: Value, standing| recheck(&differences(&job(), &with(pointer, value), standing), standing);
         for standing in [UpdateBase::Running, UpdateBase::Idle, UpdateBase::Fresh] {
             assert_eq!(of("/link/rate_bytes", json!(9), standing), Recheck::None);
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn the_costliest_difference_is_reported_first() {
+    fn highest_impact_is_listed_first() {
         let mut new = with("/link/batch_bytes", json!(9));
         new["link"]["rate_bytes"] = json!(9);
         new["source"]["endpoint"]["host"] = json!("c");
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn sections_that_a_job_does_not_have_yet_are_live_too() {
+    fn adding_tuning_section_is_live_change() {
         let mut new = job();
         new["restart"] = json!({"attempts": 3});
         new["sink"]["preferences"] = json!({"affinities": [1]});
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_reported_by_name_and_a_long_list_is_cut() {
+    fn long_table_list_is_truncated() {
         let text = |tables: Value| {
             differences(&job(), &with("/tables", tables), UpdateBase::Running)[0]
                 .text
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_gets_a_filter_is_changed_and_not_removed() {
+    fn adding_filter_counts_as_table_change() {
         let mut new = with("/tables", json!([]));
         new["selection"] = json!({"rules": [{"schema": "s", "table": "t", "where": "id > 1"}, {"schema": "logs"}]});
         let found = differences(&job(), &new, UpdateBase::Running);
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_never_reported() {
+    fn password_is_never_reported() {
         let found = differences(
             &job(),
             &with("/sink/endpoint/password", json!({"text": "secret"})),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::core::job::merge::in_force;
+use crate::core::job::merge::effective_spec;
 use crate::core::job::record::{Dot, HistoryEntry, JobRecord, PastSpec, SpecEntry, canonical_json};
 use crate::core::job::spec_diff::differences;
 
@@ -45,21 +45,21 @@ pub fn past_of(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Kept<'a> {
+struct RetainedSpec<'a> {
     dot: &'a Dot,
     version: u64,
     at: &'a str,
     spec: &'a Value,
 }
 
-fn kept(record: &JobRecord) -> impl Iterator<Item = Kept<'_>> {
-    let live = record.spec.iter().map(|(dot, entry)| Kept {
+fn retained_specs(record: &JobRecord) -> impl Iterator<Item = RetainedSpec<'_>> {
+    let live = record.spec.iter().map(|(dot, entry)| RetainedSpec {
         dot,
         version: entry.version,
         at: &entry.at,
         spec: &entry.spec,
     });
-    live.chain(record.past.iter().map(|past| Kept {
+    live.chain(record.past.iter().map(|past| RetainedSpec {
         dot: &past.dot,
         version: past.version,
         at: &past.at,
@@ -69,7 +69,7 @@ fn kept(record: &JobRecord) -> impl Iterator<Item = Kept<'_>> {
 
 pub fn spec_of(record: &JobRecord, version: u64) -> Result<&Value, VersionError> {
     let mut found: Vec<&Value> = Vec::new();
-    for candidate in kept(record).filter(|candidate| candidate.version == version) {
+    for candidate in retained_specs(record).filter(|candidate| candidate.version == version) {
         if !found.contains(&candidate.spec) {
             found.push(candidate.spec);
         }
@@ -77,7 +77,7 @@ pub fn spec_of(record: &JobRecord, version: u64) -> Result<&Value, VersionError>
     match found.as_slice() {
         [spec] => Ok(spec),
         [] => {
-            let mut kept: Vec<u64> = kept(record).map(|kept| kept.version).collect();
+            let mut kept: Vec<u64> = retained_specs(record).map(|kept| kept.version).collect();
             kept.sort_unstable();
             kept.dedup();
             Err(VersionError::NotKept { wanted: version, kept })
@@ -100,10 +100,10 @@ pub struct ExplainedEvent<'a> {
 }
 
 /// Returns the events, newest first, each with what it changed.
-pub fn explained<'a>(record: &'a JobRecord) -> Vec<ExplainedEvent<'a>> {
-    let running = in_force(record).map(|(dot, _)| dot);
+pub fn explain_events<'a>(record: &'a JobRecord) -> Vec<ExplainedEvent<'a>> {
+    let running = effective_spec(record).map(|(dot, _)| dot);
     let explain = |event: &'a HistoryEntry| {
-        let written = kept(record).find(|kept| *kept.dot == event.dot);
+        let written = retained_specs(record).find(|kept| *kept.dot == event.dot);
         ExplainedEvent {
             event,
             changes: written.and_then(|written| changes(record, &written)),
@@ -115,14 +115,14 @@ pub fn explained<'a>(record: &'a JobRecord) -> Vec<ExplainedEvent<'a>> {
 }
 
 /// Returns the differences between a spec and the previous version.
-fn changes(record: &JobRecord, written: &Kept<'_>) -> Option<Vec<String>> {
-    let before = kept(record).filter(|other| other.version + 1 == written.version);
+fn changes(record: &JobRecord, written: &RetainedSpec<'_>) -> Option<Vec<String>> {
+    let before = retained_specs(record).filter(|other| other.version + 1 == written.version);
     let before = before.max_by_key(|other| (other.at, other.dot))?;
     Some(differences(before.spec, written.spec))
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Concurrent<'a> {
+pub struct ConcurrentSpec<'a> {
     pub entry: &'a SpecEntry,
     pub is_in_force: bool,
     /// Differences from the effective spec, or from the newest spec if none is in effect.
@@ -130,15 +130,15 @@ pub struct Concurrent<'a> {
 }
 
 /// Returns the live specs that were written concurrently; empty if there is no conflict.
-pub fn concurrent<'a>(record: &'a JobRecord) -> Vec<Concurrent<'a>> {
-    let Some((chosen, base)) = in_force(record).or_else(|| record.newest_spec()) else {
+pub fn concurrent<'a>(record: &'a JobRecord) -> Vec<ConcurrentSpec<'a>> {
+    let Some((chosen, base)) = effective_spec(record).or_else(|| record.newest_spec()) else {
         return Vec::new();
     };
     if record.spec.values().all(|entry| entry.spec == base.spec) {
         return Vec::new();
     }
-    let is_decided = in_force(record).is_some();
-    let view = |(dot, entry): (&Dot, &'a SpecEntry)| Concurrent {
+    let is_decided = effective_spec(record).is_some();
+    let view = |(dot, entry): (&Dot, &'a SpecEntry)| ConcurrentSpec {
         entry,
         is_in_force: is_decided && dot == chosen,
         changes: differences(&base.spec, &entry.spec),

@@ -51,17 +51,17 @@ fn next<'a>(bytes: &mut &'a [u8]) -> Option<JsonDiff<'a>> {
         2 => JsonOperation::Remove,
         _ => return None,
     };
-    let path = std::str::from_utf8(sized(bytes)?).ok()?;
+    let path = std::str::from_utf8(length_prefixed(bytes)?).ok()?;
     let value = if operation == JsonOperation::Remove {
         &[]
     } else {
-        sized(bytes)?
+        length_prefixed(bytes)?
     };
     Some(JsonDiff { operation, path, value })
 }
 
 /// Consumes a byte string with a length-encoded size prefix.
-fn sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn length_prefixed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let width = match take(bytes, 1)?[0] {
         0xfb | 0xff => return None,
         0xfc => 2,
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_change_has_its_path_and_its_value() {
+    fn parses_path_and_value_of_each_change() {
         let bytes = [&[0, 3][..], b"$.a", &[2, 4, 1], &[2, 4], b"$[0]", &[1, 3], b"$.b", &[1, 4]].concat();
         assert!(read(&bytes[..bytes.len() - 1]).is_err(), "a value is cut");
         let found = read(&bytes).unwrap();
@@ -102,7 +102,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_changes_or_an_error(bytes in proptest::collection::vec(0u8..6, 0..40)) {
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(0u8..6, 0..40)) {
             let _ = read(&bytes);
         }
     }

@@ -54,21 +54,21 @@ impl JsonPath {
     ///
     /// # Errors
     /// The bytes are not a valid binary JSON document.
-    pub fn text_in(&self, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
+    pub fn extract_text(&self, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
         // The server treats an empty value as JSON `null`.
         let (mut kind, mut value) = document
             .split_first()
             .map_or((kinds::LITERAL, &[0][..]), |(kind, value)| (*kind, value));
         for leg in &self.legs {
             let found = match leg {
-                Leg::Member(name) => of_name(kind, value, name.as_bytes())?,
-                Leg::Cell(at) => of_place(kind, value, *at)?,
+                Leg::Member(name) => find_member(kind, value, name.as_bytes())?,
+                Leg::Cell(at) => find_element(kind, value, *at)?,
             };
             let Some(next) = found else { return Ok(None) };
             (kind, value) = next;
         }
         if kind == kinds::STRING {
-            return Ok(Some(jsonb::sized(value)?.to_vec()));
+            return Ok(Some(jsonb::length_prefixed(value)?.to_vec()));
         }
         // The slice extends to the end of the document, so limit it to the size of a number.
         let is_number = (kinds::LITERAL..=kinds::DOUBLE).contains(&kind);
@@ -106,7 +106,7 @@ const fn is_container(kind: u8) -> bool {
 
 type Found<'a> = Result<Option<(u8, &'a [u8])>, ValueError>;
 
-fn of_name<'a>(kind: u8, value: &'a [u8], name: &[u8]) -> Found<'a> {
+fn find_member<'a>(kind: u8, value: &'a [u8], name: &[u8]) -> Found<'a> {
     if !is_container(kind) {
         return Ok(None);
     }
@@ -123,7 +123,7 @@ fn of_name<'a>(kind: u8, value: &'a [u8], name: &[u8]) -> Found<'a> {
 }
 
 /// Returns the array element at index `at`. As in MySQL, a non-array value acts as an array that contains only that value.
-fn of_place(kind: u8, value: &[u8], at: usize) -> Found<'_> {
+fn find_element(kind: u8, value: &[u8], at: usize) -> Found<'_> {
     if is_container(kind) {
         let array = Container::open(kind, value)?;
         if !array.is_object {
@@ -143,11 +143,11 @@ mod tests {
     use crate::core::json::text;
 
     #[test]
-    fn a_path_finds_what_the_server_finds() {
+    fn path_lookup_matches_server() {
         let text = br#"{"a": {"b c": [1, "x\"y", null, true, {"k": 2}]}, "s": "", "n": 1.5}"#;
         let document = text::parse(text, b"is0bisd").unwrap().encode();
         let at = |path: &str| {
-            let found = JsonPath::parse(path).unwrap().text_in(&document).unwrap();
+            let found = JsonPath::parse(path).unwrap().extract_text(&document).unwrap();
             found.map(|text| String::from_utf8(text).unwrap())
         };
         for (path, found) in [
@@ -187,12 +187,12 @@ mod tests {
     }
 
     #[test]
-    fn damaged_documents_are_errors() {
+    fn corrupt_documents_are_errors() {
         let document = text::parse(b"{\"a\": [1, 2]}", b"ii").unwrap().encode();
         let path = JsonPath::parse("$.a[1]").unwrap();
         for length in 1..document.len() {
-            let _ = path.text_in(&document[..length]);
+            let _ = path.extract_text(&document[..length]);
         }
-        assert!(path.text_in(&document[..4]).is_err());
+        assert!(path.extract_text(&document[..4]).is_err());
     }
 }

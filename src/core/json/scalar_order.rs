@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_come_into_the_order_of_the_text() {
+    fn type_codes_are_sorted_into_text_order() {
         // MySQL 9.7.4 returns the array elements in the order 2, 3, 4, 6, and the object members in the order 1, 8, 7, 5.
         let text = br#"{"a": 1, "c": {"e": [], "f": {}, "x": 7}, "z": 8, "b\"]": [2, [3, 4], {"c": 5, "d": [6]}]}"#;
         assert_eq!(in_text_order(text, b"2346|1875").unwrap(), b"17823456");

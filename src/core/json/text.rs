@@ -9,8 +9,8 @@ use crate::core::json::tree::{JsonTree, decimal_value};
 use crate::core::row::jsonb::{DEPTH_MAX, TYPE_DATE, TYPE_DATETIME, TYPE_DECIMAL, TYPE_TIME, TYPE_TIMESTAMP};
 use crate::core::row::value::ValueError;
 
-/// The letter for each scalar `JSON_TYPE`. `BLOB`, `BIT` and all other types use `OPAQUE_LETTER`.
-pub const LETTERS: [(&str, char); 11] = [
+/// The letter for each scalar `JSON_TYPE`. `BLOB`, `BIT` and all other types use `OPAQUE_CODE`.
+pub const TYPE_CODES: [(&str, char); 11] = [
     ("NULL", '0'),
     ("BOOLEAN", 'b'),
     ("INTEGER", 'i'),
@@ -24,7 +24,7 @@ pub const LETTERS: [(&str, char); 11] = [
     ("TIMESTAMP", 'Z'),
 ];
 /// The letter for opaque values, whose text includes their column type, as in `base64:type15:AP8=`.
-pub const OPAQUE_LETTER: char = 'o';
+pub const OPAQUE_CODE: char = 'o';
 
 const TYPE_MISMATCH: ValueError = ValueError::Content {
     expected: "JSON text that matches the types of its values",
@@ -55,16 +55,16 @@ pub fn parse(text: &[u8], letters: &[u8]) -> Result<JsonTree, ValueError> {
 }
 
 /// Returns the type letters of a document's scalars.
-pub fn letters(tree: &JsonTree) -> String {
+pub fn type_codes(tree: &JsonTree) -> String {
     let mut letters = String::new();
-    push_letters(&mut letters, tree);
+    push_type_codes(&mut letters, tree);
     letters
 }
 
-fn push_letters(letters: &mut String, tree: &JsonTree) {
+fn push_type_codes(letters: &mut String, tree: &JsonTree) {
     match tree {
-        JsonTree::Array(values) => values.iter().for_each(|value| push_letters(letters, value)),
-        JsonTree::Object(members) => members.iter().for_each(|(_, value)| push_letters(letters, value)),
+        JsonTree::Array(values) => values.iter().for_each(|value| push_type_codes(letters, value)),
+        JsonTree::Object(members) => members.iter().for_each(|(_, value)| push_type_codes(letters, value)),
         JsonTree::Null => letters.push('0'),
         JsonTree::Bool(_) => letters.push('b'),
         JsonTree::Int(_) => letters.push('i'),
@@ -77,7 +77,7 @@ fn push_letters(letters: &mut String, tree: &JsonTree) {
             TYPE_TIME => 'T',
             TYPE_DATETIME => 'X',
             TYPE_TIMESTAMP => 'Z',
-            _ => OPAQUE_LETTER,
+            _ => OPAQUE_CODE,
         }),
     }
 }
@@ -93,19 +93,19 @@ impl<'a> Reader<'a> {
             Some(b'{') => self.object(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
             Some(b'[') => self.array(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
             Some(b'"') => {
-                let letter = self.letter()?;
+                let letter = self.type_code()?;
                 let text = self.string()?;
                 string_value(letter, text)
             }
             Some(_) => {
-                let letter = self.letter()?;
+                let letter = self.type_code()?;
                 word_value(letter, self.word())
             }
             None => Err(TYPE_MISMATCH),
         }
     }
 
-    fn letter(&mut self) -> Result<char, ValueError> {
+    fn type_code(&mut self) -> Result<char, ValueError> {
         let (letter, rest) = self.letters.split_first().ok_or(TYPE_MISMATCH)?;
         self.letters = rest;
         Ok(char::from(*letter))
@@ -205,7 +205,7 @@ fn word_value(letter: char, word: &str) -> Result<JsonTree, ValueError> {
 fn string_value(letter: char, text: String) -> Result<JsonTree, ValueError> {
     let (kind, packed) = match letter {
         's' => return Ok(JsonTree::Text(text)),
-        OPAQUE_LETTER => return opaque(&text).ok_or(TYPE_MISMATCH),
+        OPAQUE_CODE => return opaque(&text).ok_or(TYPE_MISMATCH),
         'D' => (TYPE_DATE, packed_date(&text).map(|date| date << 41)),
         'T' => (TYPE_TIME, packed_time(&text)),
         'X' => (TYPE_DATETIME, packed_date_time(&text)),
@@ -263,19 +263,19 @@ mod tests {
     use crate::core::row::jsonb;
 
     #[test]
-    fn text_and_types_are_the_document_the_server_stored() {
+    fn text_and_types_reproduce_stored_document() {
         let letters = ["0bbiidddiiuus", "mToXoD"];
         for ((hex, text), letters) in jsonb::tests::FROM_THE_SERVER.iter().zip(letters) {
             let stored = jsonb::tests::bytes(hex);
             let found = parse(text.as_bytes(), letters.as_bytes()).unwrap();
-            let expected = crate::core::json::tree::normal(&stored).unwrap();
+            let expected = crate::core::json::tree::normal_form(&stored).unwrap();
             assert_eq!(found.encode(), expected, "{text}");
-            assert_eq!(super::letters(&found), letters);
+            assert_eq!(super::type_codes(&found), letters);
         }
     }
 
     #[test]
-    fn types_of_another_document_are_refused() {
+    fn mismatched_types_are_rejected() {
         for (text, letters) in [
             ("[1]", "s"),
             ("[1]", ""),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_has_any_length() {
+    fn decodes_base64_of_any_length() {
         assert_eq!(base64("").unwrap(), b"");
         assert_eq!(base64("AQ==").unwrap(), [1]);
         assert_eq!(base64("AQI=").unwrap(), [1, 2]);

@@ -66,20 +66,20 @@ impl JsonTree {
 ///
 /// # Errors
 /// Damaged bytes.
-pub fn normal(bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
+pub fn normal_form(bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
     let mut tree = JsonTree::decode(bytes)?;
-    normalise(&mut tree)?;
+    normalize(&mut tree)?;
     Ok(tree.encode())
 }
 
-fn normalise(tree: &mut JsonTree) -> Result<(), ValueError> {
+fn normalize(tree: &mut JsonTree) -> Result<(), ValueError> {
     match tree {
         JsonTree::Opaque {
             kind: TYPE_DECIMAL,
             bytes,
         } => *tree = decimal_value(&jsonb::decimal(bytes)?)?,
-        JsonTree::Array(values) => values.iter_mut().try_for_each(normalise)?,
-        JsonTree::Object(members) => members.iter_mut().try_for_each(|(_, value)| normalise(value))?,
+        JsonTree::Array(values) => values.iter_mut().try_for_each(normalize)?,
+        JsonTree::Object(members) => members.iter_mut().try_for_each(|(_, value)| normalize(value))?,
         _ => {}
     }
     Ok(())
@@ -87,7 +87,7 @@ fn normalise(tree: &mut JsonTree) -> Result<(), ValueError> {
 
 /// Encodes a decimal with the smallest precision and scale that hold its digits.
 pub(crate) fn decimal_value(text: &str) -> Result<JsonTree, ValueError> {
-    let (precision, scale) = decimal::precision_of(text).ok_or(damaged("a JSON decimal"))?;
+    let (precision, scale) = decimal::precision_of(text).ok_or(corrupt("a JSON decimal"))?;
     let mut bytes = vec![precision, scale];
     decimal::push(&mut bytes, text.as_bytes(), precision, scale)?;
     Ok(JsonTree::Opaque {
@@ -96,17 +96,17 @@ pub(crate) fn decimal_value(text: &str) -> Result<JsonTree, ValueError> {
     })
 }
 
-const fn damaged(expected: &'static str) -> ValueError {
+const fn corrupt(expected: &'static str) -> ValueError {
     ValueError::Content { expected }
 }
 
 fn decode(kind: u8, bytes: &[u8], depth: usize, values_left: &mut usize) -> Result<JsonTree, ValueError> {
     *values_left = values_left
         .checked_sub(1)
-        .ok_or(damaged("a JSON document whose parts do not overlap"))?;
+        .ok_or(corrupt("a JSON document whose parts do not overlap"))?;
     Ok(match kind {
         kinds::SMALL_OBJECT..=kinds::LARGE_ARRAY => {
-            let depth = depth.checked_sub(1).ok_or(damaged("JSON nested at most 100 levels deep"))?;
+            let depth = depth.checked_sub(1).ok_or(corrupt("JSON nested at most 100 levels deep"))?;
             let container = Container::open(kind, bytes)?;
             let mut value = |at| {
                 let (kind, bytes) = container.element(at)?;
@@ -123,7 +123,7 @@ fn decode(kind: u8, bytes: &[u8], depth: usize, values_left: &mut usize) -> Resu
             Some(0) => JsonTree::Null,
             Some(1) => JsonTree::Bool(true),
             Some(2) => JsonTree::Bool(false),
-            _ => return Err(damaged("a JSON literal")),
+            _ => return Err(corrupt("a JSON literal")),
         },
         kinds::INT16 => JsonTree::Int(i16::from_le_bytes(jsonb::fixed(bytes)?).into()),
         kinds::UINT16 => JsonTree::UInt(u16::from_le_bytes(jsonb::fixed(bytes)?).into()),
@@ -132,20 +132,20 @@ fn decode(kind: u8, bytes: &[u8], depth: usize, values_left: &mut usize) -> Resu
         kinds::INT64 => JsonTree::Int(i64::from_le_bytes(jsonb::fixed(bytes)?)),
         kinds::UINT64 => JsonTree::UInt(u64::from_le_bytes(jsonb::fixed(bytes)?)),
         kinds::DOUBLE => JsonTree::Double(f64::from_le_bytes(jsonb::fixed(bytes)?)),
-        kinds::STRING => JsonTree::Text(utf8(jsonb::sized(bytes)?)?),
+        kinds::STRING => JsonTree::Text(utf8(jsonb::length_prefixed(bytes)?)?),
         kinds::OPAQUE => {
-            let (kind, sized) = bytes.split_first().ok_or(damaged("the type of an opaque JSON value"))?;
+            let (kind, sized) = bytes.split_first().ok_or(corrupt("the type of an opaque JSON value"))?;
             JsonTree::Opaque {
                 kind: *kind,
-                bytes: jsonb::sized(sized)?.to_vec(),
+                bytes: jsonb::length_prefixed(sized)?.to_vec(),
             }
         }
-        _ => return Err(damaged("a JSON type")),
+        _ => return Err(corrupt("a JSON type")),
     })
 }
 
 fn utf8(bytes: &[u8]) -> Result<String, ValueError> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| damaged("a JSON string in UTF-8"))
+    String::from_utf8(bytes.to_vec()).map_err(|_| corrupt("a JSON string in UTF-8"))
 }
 
 /// Returns a value's type code and bytes, without inlining small values into a container's entry.
@@ -172,8 +172,8 @@ fn encode(tree: &JsonTree) -> (u8, Vec<u8>) {
             }
         }
         JsonTree::Double(value) => (kinds::DOUBLE, value.to_le_bytes().to_vec()),
-        JsonTree::Text(text) => (kinds::STRING, sized(Vec::new(), text.as_bytes())),
-        JsonTree::Opaque { kind, bytes } => (kinds::OPAQUE, sized(vec![*kind], bytes)),
+        JsonTree::Text(text) => (kinds::STRING, length_prefixed(Vec::new(), text.as_bytes())),
+        JsonTree::Opaque { kind, bytes } => (kinds::OPAQUE, length_prefixed(vec![*kind], bytes)),
         JsonTree::Array(values) => encode_container(None, &values.iter().map(encode).collect::<Vec<_>>()),
         JsonTree::Object(members) => {
             let keys: Vec<&[u8]> = members.iter().map(|(key, _)| key.as_bytes()).collect();
@@ -186,7 +186,7 @@ fn encode(tree: &JsonTree) -> (u8, Vec<u8>) {
 }
 
 /// Appends the length of `bytes` as a varint (seven bits per byte, least significant first), and then the bytes.
-fn sized(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
     let mut length = bytes.len();
     out.reserve(length + 5);
     while length >= 0x80 {
@@ -212,14 +212,14 @@ fn encode_container(keys: Option<&[&[u8]]>, values: &[(u8, Vec<u8>)]) -> (u8, Ve
                 (false, 2) => kinds::SMALL_ARRAY,
                 (false, _) => kinds::LARGE_ARRAY,
             };
-            return (kind, laid_out(keys, values, width, entries, size));
+            return (kind, write_container(keys, values, width, entries, size));
         }
     }
     unreachable!("the second width holds every size")
 }
 
 /// Writes a container: element count, size, key entries, value entries, keys and values.
-fn laid_out(keys: &[&[u8]], values: &[(u8, Vec<u8>)], width: usize, entries: usize, size: usize) -> Vec<u8> {
+fn write_container(keys: &[&[u8]], values: &[(u8, Vec<u8>)], width: usize, entries: usize, size: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(size);
     let number = |out: &mut Vec<u8>, value: usize| out.extend_from_slice(&value.to_le_bytes()[..width]);
     number(&mut out, values.len());
@@ -281,19 +281,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_document_survives_its_binary_form(tree in any_tree()) {
+        fn binary_form_round_trips(tree in any_tree()) {
             prop_assert_eq!(JsonTree::decode(&tree.encode()).unwrap(), tree);
         }
 
         #[test]
-        fn any_bytes_are_a_document_or_an_error(kind in 0u8..=15, bytes in prop::collection::vec(0u8..40, 0..120), raw in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(kind in 0u8..=15, bytes in prop::collection::vec(0u8..40, 0..120), raw in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = JsonTree::decode(&[&[kind], &bytes[..]].concat());
-            let _ = normal(&raw);
+            let _ = normal_form(&raw);
         }
     }
 
     #[test]
-    fn the_layout_is_the_servers() {
+    fn binary_layout_matches_server() {
         for (hex, _) in jsonb::tests::FROM_THE_SERVER {
             let bytes = jsonb::tests::bytes(hex);
             let tree = JsonTree::decode(&bytes).unwrap();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decimal_is_the_same_whatever_room_it_was_given() {
+    fn normal_form_ignores_decimal_precision() {
         // 1.5 as DECIMAL(10,1) and as DECIMAL(2,1).
         let wide = JsonTree::Opaque {
             kind: TYPE_DECIMAL,
@@ -311,11 +311,11 @@ mod tests {
         };
         let narrow = decimal_value("1.5").unwrap();
         assert_ne!(wide, narrow);
-        assert_eq!(normal(&wide.encode()).unwrap(), narrow.encode());
+        assert_eq!(normal_form(&wide.encode()).unwrap(), narrow.encode());
     }
 
     #[test]
-    fn a_document_that_contains_itself_is_an_error() {
+    fn cyclic_document_is_rejected() {
         let own: &[u8] = &[2, 2, 0, 10, 0, 2, 0, 0, 2, 0, 0];
         assert!(JsonTree::decode(own).is_err());
     }

@@ -20,7 +20,7 @@ pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>
 }
 
 /// Returns the commands that grant the job's Kafka user the minimum permissions that it needs.
-pub(crate) fn grant_rights(sink: &KafkaSink) -> Vec<String> {
+pub(crate) fn acl_commands(sink: &KafkaSink) -> Vec<String> {
     let user = Some(sink.endpoint.user.as_str())
         .filter(|user| !user.is_empty())
         .unwrap_or("ANONYMOUS");

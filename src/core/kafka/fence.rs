@@ -67,14 +67,14 @@ impl FenceRecord {
     /// The peer may not acquire the job.
     pub(crate) fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
         let own = match found {
-            Some(found) if found.is_of(request) => Some(found),
+            Some(found) if found.belongs_to(request) => Some(found),
             Some(found) => found.require_free_for(request).map(|()| None)?,
             None => None,
         };
         match own {
             None if request.epoch_seen > Epoch(0) => return Err(FenceRefusal::Missing),
             Some(own) if own.is_purged => return Err(FenceRefusal::Missing),
-            Some(own) if own.keeps_out(request, now_ms) => {
+            Some(own) if own.excludes(request, now_ms) => {
                 return Err(FenceRefusal::Superseded {
                     seen: request.epoch_seen,
                     found: own.epoch,
@@ -101,12 +101,12 @@ impl FenceRecord {
     }
 
     /// Whether the requesting job created this fence, and therefore owns the progress in the topic.
-    pub(crate) fn is_of(&self, request: &AcquireRequest) -> bool {
+    pub(crate) fn belongs_to(&self, request: &AcquireRequest) -> bool {
         self.job() == request.job && self.cluster_id == request.cluster_id && self.instance == request.instance
     }
 
     /// Whether the topic holds the progress of a job with this name that has not been purged.
-    pub(crate) fn holds(&self, job: &JobName) -> bool {
+    pub(crate) fn has_progress_of(&self, job: &JobName) -> bool {
         self.job == *job && !self.is_purged
     }
 
@@ -146,7 +146,7 @@ impl FenceRecord {
     }
 
     /// Records that progress was committed at `at_ms`. The time is kept only if `epoch` is the fence's current epoch.
-    pub(crate) fn note_commit(&mut self, epoch: Epoch, at_ms: u64) {
+    pub(crate) fn record_commit(&mut self, epoch: Epoch, at_ms: u64) {
         self.committed_ms = (epoch == self.epoch).then_some(at_ms);
     }
 
@@ -167,7 +167,7 @@ impl FenceRecord {
 
     /// Returns the fence after the requesting peer has run `stop --fence`.
     #[must_use]
-    pub(crate) fn shut(&self, request: &AcquireRequest) -> Self {
+    pub(crate) fn fenced_out(&self, request: &AcquireRequest) -> Self {
         Self {
             owner_name: format!("stop --fence on {}", request.owner_name),
             ..self.ended()
@@ -223,10 +223,10 @@ impl FenceRecord {
         }
     }
 
-    fn keeps_out(&self, request: &AcquireRequest, now_ms: u64) -> bool {
+    fn excludes(&self, request: &AcquireRequest, now_ms: u64) -> bool {
         let is_of_other = self.owner.as_ref().is_some_and(|owner| *owner != request.owner);
         let is_protected = is_of_other && between(self.since_ms, now_ms) < request.protection;
-        self.epoch > request.epoch_seen && (is_protected || self.row(now_ms).is_shut())
+        self.epoch > request.epoch_seen && (is_protected || self.row(now_ms).is_fenced_out())
     }
 
     fn deaths_after_takeover(&self, request: &AcquireRequest, now_ms: u64) -> u32 {
@@ -274,7 +274,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_winner_of_a_race_keeps_the_job_for_a_while() {
+    fn new_owner_is_briefly_protected() {
         assert_eq!(
             epoch_after(&first(), &request("b", 1, 0), 100),
             Err(FenceRefusal::Superseded {
@@ -287,10 +287,10 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_peer_that_missed_a_stop_or_a_purge_stays_out() {
+    fn stale_peer_cannot_acquire_after_stop_or_purge() {
         let late = request("a", 1, 1);
         assert!(matches!(
-            epoch_after(&first().shut(&late), &late, 9000),
+            epoch_after(&first().fenced_out(&late), &late, 9000),
             Err(FenceRefusal::Superseded { .. })
         ));
         assert_eq!(epoch_after(&first().purged(), &late, 9000), Err(FenceRefusal::Missing));
@@ -305,7 +305,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_job_that_has_run_does_not_begin_anew() {
+    fn missing_fence_is_error_after_first_run() {
         assert_eq!(
             FenceRecord::acquired(None, &request("a", 1, 1), 0),
             Err(FenceRefusal::Missing)
@@ -313,7 +313,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn another_cluster_needs_an_adoption_or_a_purge() {
+    fn other_cluster_must_adopt_or_purge() {
         let other = AcquireRequest {
             cluster_id: ClusterId("other".into()),
             ..request("b", 2, 0)
@@ -324,10 +324,10 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_owners_that_committed_nothing_count_as_deaths() {
+    fn only_owners_without_commits_count_as_crashes() {
         let (mut found, next) = (first(), request("b", 1, 1));
         assert_eq!(found.deaths_after_takeover(&next, 5000), 1);
-        found.note_commit(Epoch(1), 2000);
+        found.record_commit(Epoch(1), 2000);
         assert_eq!(found.deaths_after_takeover(&next, 5000), 0);
     }
 }

@@ -14,8 +14,8 @@ use crate::core::kafka::fence::FenceRecord;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::Gtid;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::definition::quoted;
@@ -38,7 +38,7 @@ pub(crate) type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
 /// A required record is missing or cannot be parsed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its record `{0}` is missing or cannot be read")]
-pub struct DamagedMeta(String);
+pub struct CorruptMeta(String);
 
 /// The last value of each key of a meta topic.
 #[derive(Clone, Debug, Default)]
@@ -81,13 +81,13 @@ impl MetaContent {
     ///
     /// # Errors
     /// The topic has records but no fence, so it may not belong to peer.
-    pub(crate) fn fence(&self) -> Result<Option<FenceRecord>, DamagedMeta> {
+    pub(crate) fn fence(&self) -> Result<Option<FenceRecord>, CorruptMeta> {
         if self.0.is_empty() {
             return Ok(None);
         }
         let mut fence: FenceRecord = self.value(FENCE)?;
         if let Ok(progress) = self.value::<ProgressValue>(PROGRESS) {
-            fence.note_commit(progress.epoch, progress.updated_at_ms);
+            fence.record_commit(progress.epoch, progress.updated_at_ms);
         }
         Ok(Some(fence))
     }
@@ -96,7 +96,7 @@ impl MetaContent {
     ///
     /// # Errors
     /// A record is missing or cannot be read.
-    pub(crate) fn progress(&self) -> Result<(Progress, SplitTransactions), DamagedMeta> {
+    pub(crate) fn progress(&self) -> Result<(Progress, SplitTransactions), CorruptMeta> {
         if self.0.keys().all(|key| key == FENCE) {
             return Ok(Default::default());
         }
@@ -177,15 +177,15 @@ impl MetaContent {
         }
     }
 
-    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<T, DamagedMeta> {
+    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<T, CorruptMeta> {
         let value = self.0.get(key).and_then(|value| serde_json::from_slice(value).ok());
-        value.ok_or_else(|| DamagedMeta(key.to_owned()))
+        value.ok_or_else(|| CorruptMeta(key.to_owned()))
     }
 }
 
 /// Returns the GTIDs of the partially committed transactions.
-pub(crate) fn gtids_of(split: &SplitTransactions) -> GtidSet {
-    split.keys().filter_map(|text| Gtid::parse(text).ok()).collect()
+pub(crate) fn gtids_of(split: &SplitTransactions) -> TransactionSet {
+    split.keys().filter_map(|text| TransactionId::parse(text).ok()).collect()
 }
 
 pub(crate) fn fence_record(fence: &FenceRecord) -> MetaRecord {
@@ -237,7 +237,7 @@ mod tests {
         let names = [TableName::new("a.b", "c"), TableName::new("a", "b.c")];
         let progress = Progress {
             seq: Seq(7),
-            copy: vec![CopyRow::begun(names[1].clone(), Some(3))],
+            copy: vec![CopyRow::started(names[1].clone(), Some(3))],
             tables: names.map(|name| TableSchema::new(name, Vec::new(), 0)).to_vec(),
             ..Progress::default()
         };
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_reads_back_and_only_differences_are_written() {
+    fn progress_round_trips_with_incremental_writes() {
         let (content, mut progress) = written();
         assert_eq!(content.progress().unwrap().0, progress);
         progress.tables.remove(0);
@@ -261,11 +261,11 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_record_is_never_taken_for_a_new_job() {
+    fn missing_record_is_not_treated_as_new_job() {
         for key in written().0.0.into_keys().filter(|key| key != PARTITIONS) {
             let mut content = written().0;
             content.0.remove(&key);
-            assert_eq!(content.fence().and(content.progress()).err(), Some(DamagedMeta(key)));
+            assert_eq!(content.fence().and(content.progress()).err(), Some(CorruptMeta(key)));
         }
     }
 }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resumed_transaction_leaves_out_what_is_committed_and_never_counts_back() {
+    fn resumed_transaction_skips_committed_changes() {
         let tables = ["a", "b"].map(|name| TableSchema::new(TableName::new("s", name), Vec::new(), 0));
         let committed = [(TableName::new("s", "gone"), 5), (tables[1].name.clone(), 2)];
         let mut counts = ChangeCounts::resuming(&committed, &tables);

@@ -3,12 +3,12 @@
 //! Used by `kafka::applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
 //! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
 
-use crate::core::ddl::online_change::doubt;
+use crate::core::ddl::online_change::mismatch_reason;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::wanted::TableSelector;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
-use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, has_other_key};
+use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, key_differs};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -17,7 +17,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 ///
 /// # Errors
 /// The rule for the new name of a table does not match its columns.
-pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &Wanted) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
+pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
     let mut outcome = DdlOutcome::begin(before, ddl, wanted);
     let mut copied = Vec::new();
     for step in &ddl.steps {
@@ -50,7 +50,7 @@ fn apply(
     ddl: &Ddl,
     outcome: &mut DdlOutcome,
     before: &Progress,
-    wanted: &Wanted,
+    wanted: &TableSelector,
 ) -> Result<Vec<TableName>, Vec<Fault>> {
     let defined = match &ddl.resolution {
         Some(DdlResolution::Known(table)) => table.as_deref().cloned(),
@@ -66,7 +66,7 @@ fn apply(
                     DdlStep::Swap { ghost, .. } => outcome
                         .catalog()
                         .ghost(ghost)
-                        .is_none_or(|ghost| doubt(ghost, old, &new).is_some()),
+                        .is_none_or(|ghost| mismatch_reason(ghost, old, &new).is_some()),
                     DdlStep::Execute {
                         rows: RowEffect::Renumbered,
                         ..
@@ -79,7 +79,7 @@ fn apply(
                         }
                     ),
                 };
-                is_unknown || (is_half_copied(name) && has_other_key(old, &new))
+                is_unknown || (is_half_copied(name) && key_differs(old, &new))
             });
             copied.extend(has_other_rows.then(|| name.clone()));
             outcome.outdate_ghosts(name);
@@ -113,22 +113,18 @@ pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Pro
     let begun = |by: &Replacement| CopyRow {
         since: by.since.clone(),
         old_rows: old_rows(table_of(before, &by.table.name)),
-        ..CopyRow::begun(by.table.name.clone(), by.rows_estimate)
+        ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
     };
     change.progress_after(before.clone(), change.copied.iter().map(begun).collect())
 }
 
 /// Whether a schema change alters the keys of a table's records.
 pub(crate) fn changes_keys(before: &TableSchema, after: &TableSchema) -> bool {
-    before.key_names() != after.key_names() || before.key.is_some() && has_other_key(before, after)
+    before.key_names() != after.key_names() || before.key.is_some() && key_differs(before, after)
 }
 
 /// Returns the definitions of each affected table before and after a schema change, in the form that consumers see.
-pub(crate) fn concerned_tables(
-    ddl: &Ddl,
-    before: &Progress,
-    after: &Progress,
-) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
+pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
     let is_renamed = ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
     let names = ddl.steps.iter().flat_map(|step| match step {
         DdlStep::Rename { moved, .. } => moved.iter().map(|(from, to)| (from, to.as_ref())).collect(),

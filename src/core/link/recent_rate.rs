@@ -21,7 +21,7 @@ pub(crate) struct RecentRate {
 
 impl RecentRate {
     /// Records the counter's current value. If the counter has decreased, the measurement restarts.
-    pub(crate) fn note(&mut self, now: Duration, count: u64) {
+    pub(crate) fn record(&mut self, now: Duration, count: u64) {
         if self.points.back().is_some_and(|(_, before)| *before > count) {
             self.points.clear();
         }
@@ -56,12 +56,12 @@ mod tests {
     fn grow(rate: &mut RecentRate, at: &mut (u64, u64), steps: u64, per_step: u64) {
         for _ in 0..steps {
             *at = (at.0 + 200, at.1 + per_step);
-            rate.note(Duration::from_millis(at.0), at.1);
+            rate.record(Duration::from_millis(at.0), at.1);
         }
     }
 
     #[test]
-    fn a_rate_is_of_the_last_seconds() {
+    fn rate_covers_recent_window() {
         let (mut rate, mut at) = (RecentRate::default(), (0, 0));
         grow(&mut rate, &mut at, 50, 200);
         assert!((990.0..=1010.0).contains(&rate.per_s().unwrap()), "{:?}", rate.per_s());
@@ -70,29 +70,29 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_of_less_than_two_seconds_is_unknown() {
+    fn rate_is_unknown_before_two_seconds() {
         let mut rate = RecentRate::default();
         assert_eq!(rate.per_s(), None);
-        rate.note(Duration::from_secs(1), 5);
-        rate.note(Duration::from_millis(2900), 5000);
+        rate.record(Duration::from_secs(1), 5);
+        rate.record(Duration::from_millis(2900), 5000);
         assert_eq!(rate.per_s(), None);
-        rate.note(Duration::from_secs(3), 10_005);
+        rate.record(Duration::from_secs(3), 10_005);
         assert_eq!(rate.per_s(), Some(5000.0));
     }
 
     #[test]
-    fn a_count_that_fell_begins_anew() {
+    fn counter_decrease_resets_rate() {
         let (mut rate, mut at) = (RecentRate::default(), (0, 0));
         grow(&mut rate, &mut at, 20, 200);
-        rate.note(Duration::from_secs(5), 0);
+        rate.record(Duration::from_secs(5), 0);
         assert_eq!(rate.per_s(), None);
     }
 
     #[test]
-    fn points_are_bounded_however_often_it_is_noted() {
+    fn sample_count_is_bounded() {
         let mut rate = RecentRate::default();
         for ms in 0..60_000 {
-            rate.note(Duration::from_millis(ms), ms);
+            rate.record(Duration::from_millis(ms), ms);
         }
         assert!(rate.points.len() <= 60, "{}", rate.points.len());
         assert!((990.0..=1010.0).contains(&rate.per_s().unwrap()), "{:?}", rate.per_s());

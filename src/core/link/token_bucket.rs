@@ -32,7 +32,7 @@ impl TokenBucket {
     }
 
     /// Creates a bucket whose burst size is 50 ms worth of `rate`.
-    pub(crate) fn of_rate(rate: u64) -> Self {
+    pub(crate) fn from_rate(rate: u64) -> Self {
         Self::new(rate, rate / BURST_PER_SECOND)
     }
 
@@ -54,7 +54,7 @@ impl TokenBucket {
         (self.refilled_at + whole).saturating_sub(now)
     }
 
-    /// Changes the rate from `now` on, with the same burst size as `of_rate`. Any debt remains, and is paid off at the new rate.
+    /// Changes the rate from `now` on, with the same burst size as `from_rate`. Any debt remains, and is paid off at the new rate.
     pub(crate) fn set_rate(&mut self, rate: u64, now: Duration) {
         if rate == self.rate {
             return;
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_bucket_lets_its_burst_pass_at_once_and_then_asks_to_wait() {
+    fn full_bucket_allows_burst_then_throttles() {
         let mut bucket = TokenBucket::new(1000, 100);
         assert_eq!(bucket.take(100, ms(0)), Duration::ZERO);
         assert_eq!(bucket.take(500, ms(0)), ms(500));
@@ -92,12 +92,12 @@ mod tests {
 
     #[test]
     fn rate_zero_never_waits() {
-        let mut bucket = TokenBucket::of_rate(0);
+        let mut bucket = TokenBucket::from_rate(0);
         assert_eq!(bucket.take(u64::MAX, ms(1)), Duration::ZERO);
     }
 
     #[test]
-    fn a_new_rate_changes_the_wait_of_what_is_owed() {
+    fn rate_change_rescales_pending_wait() {
         let mut bucket = TokenBucket::new(1000, 0);
         assert_eq!(bucket.take(1000, ms(0)), ms(1000));
         bucket.set_rate(10_000, ms(0));
@@ -108,8 +108,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_more_than_burst_and_rate_times_time(sizes in prop::collection::vec(1u64..5000, 1..200), rate in 100u64..100_000) {
-            let mut bucket = TokenBucket::of_rate(rate);
+        fn throughput_never_exceeds_burst_plus_rate(sizes in prop::collection::vec(1u64..5000, 1..200), rate in 100u64..100_000) {
+            let mut bucket = TokenBucket::from_rate(rate);
             let mut now = Duration::ZERO;
             let mut sent = 0u64;
             for bytes in sizes {

@@ -34,7 +34,7 @@ impl WaitClock {
     /// Returns the wait time so far. The percentage is computed from successive calls, so call this at least once per second.
     pub(crate) fn read(&mut self, now: Duration) -> WaitTime {
         let total_ms = u64::try_from(self.total(now).as_millis()).unwrap_or(u64::MAX);
-        self.recent.note(now, total_ms);
+        self.recent.record(now, total_ms);
         let percent = self.recent.per_s().map(|ms_per_s| (ms_per_s / 10.0).round() as u8);
         WaitTime { total_ms, percent }
     }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_counts_while_it_lasts_and_its_share_fades_afterwards() {
+    fn wait_percentage_rises_then_decays() {
         let mut clock = WaitClock::default();
         let mut shown = Vec::new();
         for second in 0..=10 {

@@ -32,7 +32,7 @@ impl GrantWindow {
     /// Records returned credit, and returns the number of bytes by which the window should grow. The goal is twice the credit
     /// returned within `delay`, the time from sending a batch until its credit returns. Growth is computed once per `delay`, so
     /// the window at most doubles in that time.
-    pub(crate) fn gave_back(&mut self, bytes: u64, delay: Duration, now: Duration) -> u64 {
+    pub(crate) fn on_credit(&mut self, bytes: u64, delay: Duration, now: Duration) -> u64 {
         self.returned += bytes;
         let elapsed = now.saturating_sub(self.round_began);
         if elapsed < delay || elapsed.is_zero() {
@@ -69,14 +69,14 @@ mod tests {
         for _ in 0..100 {
             let bytes = window.bytes as f64;
             now += (bytes / rate).max(DELAY.as_secs_f64() + busy(bytes));
-            let more = window.gave_back(window.bytes, DELAY, Duration::from_secs_f64(now));
+            let more = window.on_credit(window.bytes, DELAY, Duration::from_secs_f64(now));
             window.grow(more);
         }
         window.bytes
     }
 
     #[test]
-    fn the_window_grows_until_the_line_is_full_and_is_twice_what_it_holds_at_most() {
+    fn window_grows_to_at_most_twice_link_capacity() {
         // 125 MB/s × 110 ms = 13.75 MB.
         let found = settled(125e6, |_| 0.0);
         assert!((13_750_000..=27_500_000).contains(&found), "{found}");
@@ -85,30 +85,30 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_always_has_work_gets_no_more() {
+    fn busy_target_does_not_grow_window() {
         // At 20 MB/s, the target needs 0.2 s to apply 4 MiB.
         assert_eq!(settled(1e9, |bytes| bytes / 20e6), 4 * MIB);
     }
 
     #[test]
-    fn an_idle_job_keeps_its_window() {
+    fn idle_job_keeps_its_window() {
         let mut window = GrantWindow::new(4 * MIB, Duration::ZERO);
         for second in 1..100 {
-            assert_eq!(window.gave_back(1000, DELAY, Duration::from_secs(second)), 0);
+            assert_eq!(window.on_credit(1000, DELAY, Duration::from_secs(second)), 0);
         }
     }
 
     #[test]
-    fn credit_within_one_delay_is_counted_together() {
+    fn credit_accumulates_within_round_trip() {
         let mut window = GrantWindow::new(4 * MIB, Duration::ZERO);
-        assert_eq!(window.gave_back(2 * MIB, DELAY, DELAY / 2), 0);
-        assert_eq!(window.gave_back(2 * MIB, DELAY, DELAY), 4 * MIB);
+        assert_eq!(window.on_credit(2 * MIB, DELAY, DELAY / 2), 0);
+        assert_eq!(window.on_credit(2 * MIB, DELAY, DELAY), 4 * MIB);
         window.grow(4 * MIB);
-        assert_eq!(window.gave_back(4 * MIB, DELAY, DELAY * 2), 0, "as large as it needs to be");
+        assert_eq!(window.on_credit(4 * MIB, DELAY, DELAY * 2), 0, "as large as it needs to be");
     }
 
     #[test]
-    fn what_is_kept_to_send_again_is_twice_the_congestion_window() {
+    fn send_window_is_twice_congestion_window() {
         assert_eq!(send_window(3 * MIB, (MIB, 16 * MIB)), 6 * MIB);
         assert_eq!(send_window(12_000, (MIB, 16 * MIB)), MIB);
         assert_eq!(send_window(u64::MAX, (MIB, 16 * MIB)), 16 * MIB);

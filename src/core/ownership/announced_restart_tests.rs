@@ -19,15 +19,15 @@ fn awaiting() -> Peer {
 }
 
 #[test]
-fn a_restart_that_was_announced_protects_for_ninety_seconds_from_its_announcement() {
+fn announced_restart_protects_owner_for_ninety_seconds() {
     let mut peer = awaiting();
-    assert_eq!(peer.state.expected_back(ms(10_000)), Some("sh-1"));
+    assert_eq!(peer.state.restarting_owner(ms(10_000)), Some("sh-1"));
     // Every roster check reports the announcement again, but only the first report counts.
     peer.at(60_000, roster(Some(0), false))
         .at(60_000, NominationEvent::OwnerRestarts);
     assert_eq!(peer.ticks(60_000, 200_000), Some(100_000), "did {:?}", peer.did);
-    assert_eq!(peer.did, [NominationEffect::SeekOwner(Some(node("a")))]);
-    assert_eq!(peer.state.expected_back(ms(100_000)), None);
+    assert_eq!(peer.did, [NominationEffect::ProbeOwner(Some(node("a")))]);
+    assert_eq!(peer.state.restarting_owner(ms(100_000)), None);
     peer.at(100_000, roster(Some(0), false))
         .at(100_000, NominationEvent::OwnerRestarts);
     assert_eq!(peer.ticks(100_250, 200_000), Some(101_000));
@@ -35,17 +35,17 @@ fn a_restart_that_was_announced_protects_for_ninety_seconds_from_its_announcemen
 }
 
 #[test]
-fn after_an_announced_restart_the_ranks_still_take_turns() {
+fn takeover_after_restart_timeout_is_staggered() {
     let mut peer = awaiting();
     peer.at(20_000, roster(Some(2), false));
     assert_eq!(peer.ticks(20_000, 200_000), Some(102_000));
 }
 
 #[test]
-fn an_owner_that_came_back_is_protected_like_any_other_owner() {
+fn restarted_owner_gets_normal_protection() {
     let mut peer = awaiting();
     peer.at(30_000, roster(Some(1), true));
-    assert_eq!(peer.state.expected_back(ms(30_000)), None);
+    assert_eq!(peer.state.restarting_owner(ms(30_000)), None);
     assert_eq!(peer.ticks(30_000, 60_000), None);
     peer.at(60_000, NominationEvent::PeerHeartbeat(node("a")))
         .at(62_000, roster(Some(0), false));
@@ -57,7 +57,7 @@ fn an_owner_that_came_back_is_protected_like_any_other_owner() {
 }
 
 #[test]
-fn a_restart_that_was_announced_protects_nobody_but_the_owner_who_said_so() {
+fn announced_restart_protects_only_that_owner() {
     let mut peer = awaiting();
     peer.at(20_000, NominationEvent::ClaimSeen(claim("b", 5)));
     assert_eq!(peer.ticks(20_000, 200_000), Some(23_000));

@@ -22,7 +22,7 @@ const HOLD: Backoff = Backoff {
 };
 
 /// Returns how long the next owner waits before it begins to work; `None` if it need not wait.
-pub(crate) fn hold_after(deaths: u32) -> Option<Duration> {
+pub(crate) fn delay_after(deaths: u32) -> Option<Duration> {
     let more = deaths.checked_sub(DEATHS_MIN)?;
     Some(HOLD.delay(more))
 }
@@ -32,8 +32,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_death_in_a_row_holds_the_job_and_each_further_one_triples_that_up_to_an_hour() {
-        let seconds = |deaths| hold_after(deaths).map(|time| time.as_secs());
+    fn delay_starts_at_second_crash_and_triples() {
+        let seconds = |deaths| delay_after(deaths).map(|time| time.as_secs());
         let holds = [0, 1, 2, 3, 4, 5, 6, 7, 8].map(|deaths| seconds(deaths).unwrap_or_default());
         assert_eq!(holds, [0, 0, 10, 30, 90, 270, 810, 2430, 3600]);
         assert_eq!(seconds(u32::MAX), Some(3600));

@@ -67,7 +67,7 @@ impl FenceRow {
 
     /// Whether the owner was fenced out by `stop --fence`. The fence then has no owner, and `owner_name` records where the
     /// command was issued.
-    pub fn is_shut(&self) -> bool {
+    pub fn is_fenced_out(&self) -> bool {
         self.owner.is_none() && !self.owner_name.is_empty()
     }
 
@@ -93,7 +93,7 @@ impl FenceRow {
 
 /// The result of forcibly fencing out a job's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EndedOwner {
+pub struct EvictedOwner {
     pub before: FenceRow,
     /// The fence's new epoch, which no peer holds.
     pub epoch: Epoch,

@@ -15,7 +15,7 @@ use crate::core::job::record::Claim;
 use crate::core::ownership::announced_restart::AnnouncedRestart;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination_pause::NominationPause;
-use crate::core::ownership::retry::{Next, Retry, RetryStatus};
+use crate::core::ownership::retry::{Retry, RetryAction, RetryStatus};
 use crate::core::redactable::Redactable;
 
 pub use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
@@ -102,7 +102,7 @@ impl Nomination {
     }
 
     /// Returns the name of the owner that is expected to return from an announced restart.
-    pub fn expected_back(&self, now: Duration) -> Option<&str> {
+    pub fn restarting_owner(&self, now: Duration) -> Option<&str> {
         let claim = self.claim.as_ref().filter(|_| now < self.restart.until());
         claim
             .filter(|_| self.has_other_owner())
@@ -111,10 +111,10 @@ impl Nomination {
 
     /// Returns the job's retry state after failures on this peer. `None` if the job may not run here, another peer owns it, or
     /// nothing failed.
-    pub fn standing(&self, now: Duration) -> Option<RetryStatus> {
+    pub fn retry_status(&self, now: Duration) -> Option<RetryStatus> {
         let is_elsewhere = self.has_other_owner() && self.is_owner_alive;
         let is_here = self.runs && !self.is_failed && self.rank.is_some() && !is_elsewhere;
-        self.retry.standing(now).filter(|_| is_here)
+        self.retry.status(now).filter(|_| is_here)
     }
 
     /// Returns the number of moves that counted toward the limit at the last failure.
@@ -153,12 +153,12 @@ impl Nomination {
     /// An in-place [`step`], for a caller that steps a thousand jobs on each `TICK`.
     pub fn advance(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         let mut effects = Vec::new();
-        self.take(event, now, random, &mut effects);
+        self.handle(event, now, random, &mut effects);
         self.decide(now, random, &mut effects);
         effects
     }
 
-    fn take(&mut self, event: NominationEvent, now: Duration, random: u64, effects: &mut Vec<NominationEffect>) {
+    fn handle(&mut self, event: NominationEvent, now: Duration, random: u64, effects: &mut Vec<NominationEffect>) {
         match event {
             NominationEvent::Tick => self.tick(now),
             NominationEvent::RosterChanged {
@@ -179,7 +179,7 @@ impl Nomination {
                 self.has_roster = true;
             }
             NominationEvent::JobChanged { runs, revision } => self.job_changed(runs, revision, effects),
-            NominationEvent::PolicySeen { policy, moves } => self.retry.judge_by(policy, moves),
+            NominationEvent::PolicySeen { policy, moves } => self.retry.set_policy(policy, moves),
             NominationEvent::ClaimSeen(claim) => self.claim_seen(claim, now, effects),
             NominationEvent::AcquireWon(epoch) => {
                 if let NominationPhase::Running { since, .. } = self.phase {
@@ -191,13 +191,13 @@ impl Nomination {
                 }
             }
             NominationEvent::AcquireLost(disposition, text) | NominationEvent::TaskEnded(disposition, text) => {
-                self.ended(disposition, text, now, random, effects);
+                self.on_task_ended(disposition, text, now, random, effects);
             }
-            NominationEvent::OwnerRestarts if self.restart.announce(now) => self.sign(now),
-            NominationEvent::SignOfOwner { lasts } => self.sign((now + lasts).saturating_sub(PROTECTION)),
-            NominationEvent::GossipLate { late_ms } if Duration::from_millis(late_ms) > LATE => self.woke_late(now),
+            NominationEvent::OwnerRestarts if self.restart.announce(now) => self.mark_owner_alive(now),
+            NominationEvent::OwnerSeen { lasts } => self.mark_owner_alive((now + lasts).saturating_sub(PROTECTION)),
+            NominationEvent::GossipLate { late_ms } if Duration::from_millis(late_ms) > LATE => self.on_suspension(now),
             NominationEvent::GossipLate { .. } | NominationEvent::OwnerRestarts => {}
-            NominationEvent::PeerHeartbeat(id) => self.heartbeat_of(&id, now),
+            NominationEvent::PeerHeartbeat(id) => self.on_heartbeat(&id, now),
             NominationEvent::FirstSync(first_sync) => {
                 self.first_sync = first_sync;
                 // Another peer may have taken the sink since the claim on disk was written. Only the target can tell.
@@ -209,19 +209,19 @@ impl Nomination {
 
     fn tick(&mut self, now: Duration) {
         if self.ticked_at.is_some_and(|at| now.saturating_sub(at) > LATE + TICK) {
-            self.woke_late(now);
+            self.on_suspension(now);
         }
         self.ticked_at = Some(now);
         self.hold.take_if(|hold| hold.is_over(now));
     }
 
     /// Handles a suspension of this process. Having heard nothing during that time does not mean that other peers are down.
-    fn woke_late(&mut self, now: Duration) {
+    fn on_suspension(&mut self, now: Duration) {
         self.hold = Some(NominationPause::new(&self.live, now));
-        self.sign(now);
+        self.mark_owner_alive(now);
     }
 
-    fn heartbeat_of(&mut self, id: &NodeId, now: Duration) {
+    fn on_heartbeat(&mut self, id: &NodeId, now: Duration) {
         if self.claim.as_ref().is_some_and(|claim| claim.owner == *id) {
             self.sign_at = self.sign_at.max(now);
         }
@@ -232,7 +232,7 @@ impl Nomination {
     }
 
     /// Records that the owner was alive at `at`, and cancels any ongoing search for the owner.
-    fn sign(&mut self, at: Duration) {
+    fn mark_owner_alive(&mut self, at: Duration) {
         self.sign_at = self.sign_at.max(at);
         if matches!(self.phase, NominationPhase::Pinging { .. }) {
             self.phase = NominationPhase::Idle;
@@ -244,7 +244,7 @@ impl Nomination {
         (self.has_job, self.runs, self.revision) = (true, runs, revision);
         if is_new || !runs {
             self.is_failed = false;
-            self.retry.begin_anew();
+            self.retry.reset();
         }
         if is_new && matches!(self.phase, NominationPhase::Running { .. }) {
             self.stop(effects);
@@ -297,7 +297,7 @@ impl Nomination {
         effects.push(NominationEffect::StopSink);
     }
 
-    fn ended(
+    fn on_task_ended(
         &mut self,
         disposition: Disposition,
         text: Redactable,
@@ -310,7 +310,7 @@ impl Nomination {
             return;
         };
         if epoch.is_some() {
-            self.retry.ran_for(now.saturating_sub(since));
+            self.retry.record_uptime(now.saturating_sub(since));
         }
         match disposition {
             Disposition::Superseded => {
@@ -322,15 +322,15 @@ impl Nomination {
             Disposition::Fatal => return self.fail(text, effects),
             Disposition::Retry | Disposition::Replace => {}
         }
-        match self.retry.failed(disposition == Disposition::Retry, now, random) {
-            Next::Again(_) => {}
-            Next::Move(_) => {
+        match self.retry.record_failure(disposition == Disposition::Retry, now, random) {
+            RetryAction::Again(_) => {}
+            RetryAction::Move(_) => {
                 self.release(effects);
                 if self.retry.has_limit() {
                     effects.push(NominationEffect::CountMove(text.clone()));
                 }
             }
-            Next::Fail => return self.fail(text.map(|text| self.retry.given_up(text)), effects),
+            RetryAction::Fail => return self.fail(text.map(|text| self.retry.failure_message(text)), effects),
         }
         effects.push(NominationEffect::PublishReason(text));
     }
@@ -401,7 +401,7 @@ impl Nomination {
             return self.start(now, effects);
         }
         let known = self.claim.as_ref().filter(|_| !self.is_owner_unknown);
-        effects.push(NominationEffect::SeekOwner(known.map(|claim| claim.owner.clone())));
+        effects.push(NominationEffect::ProbeOwner(known.map(|claim| claim.owner.clone())));
         self.phase = NominationPhase::Pinging {
             until: now + PING_TIMEOUT,
         };

@@ -49,7 +49,7 @@ pub enum NominationEvent {
     /// The sink flow ended after acquiring the fence, or after being asked to stop.
     TaskEnded(Disposition, Redactable),
     /// Direct evidence that the owner is alive: an answered ping, a heartbeat, or progress on the target.
-    SignOfOwner {
+    OwnerSeen {
         /// How much longer the evidence remains valid: `PROTECTION` if the owner just answered, and less if the evidence is
         /// older.
         lasts: Duration,
@@ -76,8 +76,8 @@ pub enum NominationEffect {
     },
     StopSink,
     /// Find out whether the sink has an owner. Ping the last owner (`None` if it is unknown), and check the target for
-    /// another owner's commits and heartbeats. If either check finds an owner, the result arrives as `SignOfOwner`.
-    SeekOwner(Option<NodeId>),
+    /// another owner's commits and heartbeats. If either check finds an owner, the result arrives as `OwnerSeen`.
+    ProbeOwner(Option<NodeId>),
     /// Publish this peer's claim as released, so that other peers need not wait.
     ReleaseClaim,
     /// Record in the job's record that this peer gave up the sink, and why. Emitted only if the job limits its moves.

@@ -27,7 +27,7 @@ fn released(epoch: u64) -> Claim {
 }
 
 #[test]
-fn a_peer_that_has_just_started_takes_nothing_before_it_heard_from_its_cluster() {
+fn new_peer_waits_for_first_sync() {
     for old in [released(4), claim("me", 4), claim("a", 4)] {
         let mut peer = started(old);
         assert_eq!(peer.ticks(0, 60_000), None, "{:?}", peer.did);
@@ -39,7 +39,7 @@ fn a_peer_that_has_just_started_takes_nothing_before_it_heard_from_its_cluster()
 }
 
 #[test]
-fn a_peer_that_is_as_wise_as_the_others_goes_on_at_once_with_what_is_its_own() {
+fn synced_peer_resumes_its_jobs_immediately() {
     let mut peer = started(claim("me", 4));
     peer.at(700, roster(Some(9), true))
         .at(700, NominationEvent::FirstSync(FirstSync::Done));
@@ -47,11 +47,11 @@ fn a_peer_that_is_as_wise_as_the_others_goes_on_at_once_with_what_is_its_own() {
 }
 
 #[test]
-fn a_peer_that_nobody_answers_probes_the_target_for_an_owner_first() {
+fn isolated_peer_probes_target_before_takeover() {
     let mut peer = started(released(4));
     peer.at(3000, NominationEvent::FirstSync(FirstSync::Missed));
-    assert_eq!(peer.did, [NominationEffect::SeekOwner(None)]);
-    peer.at(3100, NominationEvent::SignOfOwner { lasts: PROTECTION });
+    assert_eq!(peer.did, [NominationEffect::ProbeOwner(None)]);
+    peer.at(3100, NominationEvent::OwnerSeen { lasts: PROTECTION });
     assert_eq!(
         peer.ticks(3250, 60_000),
         Some(6250),
@@ -59,14 +59,14 @@ fn a_peer_that_nobody_answers_probes_the_target_for_an_owner_first() {
     );
     assert_eq!(
         peer.did,
-        [NominationEffect::SeekOwner(None), NominationEffect::SeekOwner(None)]
+        [NominationEffect::ProbeOwner(None), NominationEffect::ProbeOwner(None)]
     );
     assert_eq!(peer.ticks(6500, 60_000), Some(7250));
     assert_eq!(peer.did.last(), Some(&start(4)));
 }
 
 #[test]
-fn a_new_job_waits_for_nobody_at_a_peer_whose_cluster_is_gone() {
+fn isolated_peer_starts_new_job_immediately() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::FirstSync(FirstSync::Missed)).at(0, runs());
     assert_eq!(peer.did, [start(0)]);

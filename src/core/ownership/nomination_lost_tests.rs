@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_successor_that_died_before_anybody_heard_of_it_is_replaced() {
+fn unannounced_dead_successor_is_replaced() {
     let mut peer = Peer::running(4);
     // The claim still names this peer, so the roster's "owner is alive" says nothing about the peer that took the fence.
     peer.at(1000, roster(Some(0), true));
@@ -12,7 +12,7 @@ fn a_successor_that_died_before_anybody_heard_of_it_is_replaced() {
     assert_eq!(peer.ticks(5000, 20_000), Some(8000));
     assert_eq!(
         peer.did,
-        [NominationEffect::SeekOwner(None)],
+        [NominationEffect::ProbeOwner(None)],
         "the target may show it at work"
     );
     assert_eq!(peer.ticks(8250, 20_000), Some(9000));

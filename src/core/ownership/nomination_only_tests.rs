@@ -4,7 +4,7 @@ use super::*;
 
 /// Jitter is only needed when several peers could race for the fence.
 #[test]
-fn the_only_peer_that_may_run_a_new_job_starts_without_jitter_but_not_before_a_living_owner_is_gone() {
+fn sole_candidate_skips_jitter_but_respects_live_owner() {
     let only = |is_owner_alive| NominationEvent::RosterChanged {
         rank: Some(0),
         is_only: true,

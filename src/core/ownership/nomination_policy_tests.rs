@@ -24,7 +24,7 @@ fn impatient() -> RestartPolicy {
 }
 
 #[test]
-fn the_jobs_own_policy_says_how_often_and_how_late_a_sink_is_tried_here() {
+fn retries_follow_job_policy() {
     let mut peer = Peer::running(1);
     peer.at(100, policy_seen(impatient(), 9, 0));
     let (mut now, mut waits) = (100, Vec::new());
@@ -46,7 +46,7 @@ fn the_jobs_own_policy_says_how_often_and_how_late_a_sink_is_tried_here() {
 }
 
 #[test]
-fn a_job_that_moved_as_often_as_it_may_fails_with_the_last_error_and_is_tried_no_more() {
+fn job_fails_after_last_allowed_move() {
     let mut peer = Peer::running(1);
     peer.at(100, policy_seen(RestartPolicy::default(), 1, 1));
     peer.at(
@@ -58,13 +58,13 @@ fn a_job_that_moved_as_often_as_it_may_fails_with_the_last_error_and_is_tried_no
     };
     assert!(text.contains("1 move ") && text.contains("PEER1301 no route"), "{text}");
     assert_eq!(peer.ticks(100, 600_000), None);
-    assert_eq!(peer.state.standing(ms(200)), None, "nothing waits to be tried again");
+    assert_eq!(peer.state.retry_status(ms(200)), None, "nothing waits to be tried again");
     peer.at(600_000, NominationEvent::JobChanged { runs: true, revision: 2 });
     assert_eq!(peer.did.last(), Some(&start(1)));
 }
 
 #[test]
-fn a_new_policy_is_in_force_at_the_next_failure_and_stops_nothing() {
+fn policy_change_applies_at_next_failure() {
     let mut peer = Peer::running(1);
     peer.at(100, policy_seen(impatient(), 0, 0));
     assert_eq!((peer.did.clone(), peer.ticks(100, 5000)), (vec![], None));
@@ -77,12 +77,12 @@ fn a_new_policy_is_in_force_at_the_next_failure_and_stops_nothing() {
 }
 
 #[test]
-fn what_is_tried_again_tells_how_often_it_failed_and_when_the_next_try_is() {
+fn retry_status_shows_attempts_and_next_time() {
     let mut peer = Peer::running(1);
-    assert_eq!(peer.state.standing(ms(50)), None, "nothing failed");
+    assert_eq!(peer.state.retry_status(ms(50)), None, "nothing failed");
     peer.at(100, policy_seen(impatient(), 4, 1));
     peer.at(100, NominationEvent::TaskEnded(Disposition::Retry, "lost".into()));
-    let waiting = peer.state.standing(ms(200)).expect("waits");
+    let waiting = peer.state.retry_status(ms(200)).expect("waits");
     let expected = RetryStatus {
         attempts: 1,
         attempts_max: 2,
@@ -93,9 +93,9 @@ fn what_is_tried_again_tells_how_often_it_failed_and_when_the_next_try_is() {
     assert_eq!(waiting, expected);
     peer.ticks(200, 10_000).expect("tries again");
     peer.at(10_000, NominationEvent::TaskEnded(Disposition::Replace, "no route".into()));
-    let moved = peer.state.standing(ms(10_000)).expect("waits for others");
+    let moved = peer.state.retry_status(ms(10_000)).expect("waits for others");
     assert_eq!((moved.attempts, moved.moves), (0, 2));
     peer.at(10_500, NominationEvent::ClaimSeen(claim("a", 2)))
         .at(10_500, roster(Some(0), true));
-    assert_eq!(peer.state.standing(ms(10_500)), None, "another peer has it");
+    assert_eq!(peer.state.retry_status(ms(10_500)), None, "another peer has it");
 }

@@ -86,7 +86,7 @@ fn start(above: u64) -> NominationEffect {
 }
 
 #[test]
-fn a_new_job_starts_at_the_best_rank_at_once_and_at_the_next_a_second_later() {
+fn start_is_staggered_by_rank() {
     let mut best = Peer::new(0);
     best.at(0, runs());
     assert_eq!(best.did, [start(0)]);
@@ -96,7 +96,7 @@ fn a_new_job_starts_at_the_best_rank_at_once_and_at_the_next_a_second_later() {
 }
 
 #[test]
-fn a_claim_of_another_ends_the_wait() {
+fn competing_claim_cancels_nomination() {
     let mut peer = Peer::new(1);
     peer.at(0, runs())
         .at(500, NominationEvent::ClaimSeen(claim("a", 1)))
@@ -106,7 +106,7 @@ fn a_claim_of_another_ends_the_wait() {
 }
 
 #[test]
-fn a_vanished_owner_is_protected_then_pinged_then_replaced() {
+fn vanished_owner_is_protected_then_pinged_then_replaced() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::ClaimSeen(claim("a", 4)))
         .at(0, roster(Some(0), true))
@@ -116,34 +116,34 @@ fn a_vanished_owner_is_protected_then_pinged_then_replaced() {
         .at(12_000, NominationEvent::Tick)
         .at(12_000, roster(Some(0), false));
     assert_eq!(peer.ticks(12_000, 20_000), Some(13_000), "three seconds after the last sign");
-    assert_eq!(peer.did, [NominationEffect::SeekOwner(Some(node("a")))]);
+    assert_eq!(peer.did, [NominationEffect::ProbeOwner(Some(node("a")))]);
     assert_eq!(peer.ticks(13_250, 20_000), Some(14_000));
     assert_eq!(peer.did.last(), Some(&start(4)));
 }
 
 #[test]
-fn an_answered_ping_gives_the_owner_its_protection_again() {
+fn ping_reply_renews_owner_protection() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::ClaimSeen(claim("a", 4))).at(0, runs());
     assert_eq!(peer.ticks(0, 10_000), Some(3000));
-    peer.at(3500, NominationEvent::SignOfOwner { lasts: PROTECTION });
+    peer.at(3500, NominationEvent::OwnerSeen { lasts: PROTECTION });
     assert_eq!(peer.ticks(3500, 20_000), Some(6500));
     assert_eq!(
         peer.did,
         [
-            NominationEffect::SeekOwner(Some(node("a"))),
-            NominationEffect::SeekOwner(Some(node("a")))
+            NominationEffect::ProbeOwner(Some(node("a"))),
+            NominationEffect::ProbeOwner(Some(node("a")))
         ]
     );
 }
 
 #[test]
-fn an_old_trace_on_the_target_protects_only_for_the_rest_of_its_time() {
+fn old_commit_gives_only_remaining_protection() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::ClaimSeen(claim("a", 4))).at(0, runs());
     assert_eq!(peer.ticks(0, 10_000), Some(3000));
     let lasts = Duration::from_millis(500);
-    peer.at(3100, NominationEvent::SignOfOwner { lasts });
+    peer.at(3100, NominationEvent::OwnerSeen { lasts });
     assert_eq!(
         peer.ticks(3100, 20_000),
         Some(3600),
@@ -154,7 +154,7 @@ fn an_old_trace_on_the_target_protects_only_for_the_rest_of_its_time() {
 }
 
 #[test]
-fn a_released_sink_is_taken_without_protection() {
+fn released_sink_is_taken_over_immediately() {
     let mut peer = Peer::new(0);
     peer.at(
         0,
@@ -168,7 +168,7 @@ fn a_released_sink_is_taken_without_protection() {
 }
 
 #[test]
-fn a_drained_sink_is_taken_as_soon_as_either_report_of_it_arrives() {
+fn drained_sink_is_taken_over_on_first_notice() {
     let released = || {
         NominationEvent::ClaimSeen(Claim {
             is_released: true,
@@ -196,7 +196,7 @@ fn a_drained_sink_is_taken_as_soon_as_either_report_of_it_arrives() {
 }
 
 #[test]
-fn a_draining_owner_gives_its_sink_up_and_does_not_take_it_back() {
+fn draining_owner_releases_sink_permanently() {
     let mut peer = Peer::running(4);
     peer.at(1000, roster(None, true));
     assert_eq!(peer.did.last(), Some(&NominationEffect::StopSink));
@@ -211,7 +211,7 @@ fn a_draining_owner_gives_its_sink_up_and_does_not_take_it_back() {
 }
 
 #[test]
-fn a_peer_that_slept_waits_until_it_heard_each_peer_twice() {
+fn suspended_peer_awaits_two_heartbeats_per_peer() {
     let mut peer = Peer::new(0);
     peer.at(
         0,
@@ -230,7 +230,7 @@ fn a_peer_that_slept_waits_until_it_heard_each_peer_twice() {
 }
 
 #[test]
-fn a_peer_that_slept_and_hears_nobody_waits_three_seconds() {
+fn suspended_isolated_peer_waits_three_seconds() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::Tick)
         .at(9000, NominationEvent::Tick)
@@ -239,14 +239,14 @@ fn a_peer_that_slept_and_hears_nobody_waits_three_seconds() {
 }
 
 #[test]
-fn a_small_delay_of_gossip_holds_nothing() {
+fn short_gossip_delay_does_not_pause_nomination() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::GossipLate { late_ms: 2000 }).at(0, runs());
     assert_eq!(peer.did, [start(0)]);
 }
 
 #[test]
-fn a_held_job_stops_and_a_resumed_one_starts_after_the_task_ended() {
+fn resumed_job_waits_for_old_task_to_end() {
     let mut peer = Peer::running(1);
     peer.at(
         100,
@@ -262,7 +262,7 @@ fn a_held_job_stops_and_a_resumed_one_starts_after_the_task_ended() {
 }
 
 #[test]
-fn a_new_revision_restarts_the_task() {
+fn new_revision_restarts_the_task() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::JobChanged { runs: true, revision: 2 });
     peer.at(200, NominationEvent::TaskEnded(Disposition::Retry, "cancelled".into()));
@@ -270,7 +270,7 @@ fn a_new_revision_restarts_the_task() {
 }
 
 #[test]
-fn a_fatal_error_marks_the_job_and_starts_nothing_until_it_changes() {
+fn fatal_error_fails_job_until_it_changes() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::TaskEnded(Disposition::Fatal, "no such table".into()))
         .at(110, runs());
@@ -281,7 +281,7 @@ fn a_fatal_error_marks_the_job_and_starts_nothing_until_it_changes() {
 }
 
 #[test]
-fn a_failing_sink_backs_off_here_five_times_then_gives_the_job_away() {
+fn failing_sink_moves_after_five_retries() {
     let mut peer = Peer::running(1);
     let (mut now, mut starts) = (100, Vec::new());
     for _ in 0..6 {
@@ -308,7 +308,7 @@ fn a_failing_sink_backs_off_here_five_times_then_gives_the_job_away() {
 }
 
 #[test]
-fn what_another_peer_might_do_is_given_away_at_once() {
+fn peer_specific_error_moves_job_immediately() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::TaskEnded(Disposition::Replace, "no route".into()));
     assert_eq!(
@@ -321,7 +321,7 @@ fn what_another_peer_might_do_is_given_away_at_once() {
 }
 
 #[test]
-fn an_owner_that_lost_the_fence_stops_quietly_and_does_not_snatch_it_back() {
+fn fenced_owner_stops_without_reacquiring() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::TaskEnded(Disposition::Superseded, "epoch 2".into()));
     assert_eq!(peer.ticks(100, 3000), None);
@@ -332,31 +332,31 @@ fn an_owner_that_lost_the_fence_stops_quietly_and_does_not_snatch_it_back() {
 }
 
 #[test]
-fn an_owner_that_lost_the_fence_to_nobody_it_knows_seeks_it_before_it_starts() {
+fn fenced_owner_probes_unknown_successor() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::TaskEnded(Disposition::Superseded, "epoch 2".into()));
     let sought = peer.ticks(100, 10_000).expect("seeks");
-    assert_eq!(peer.did, [NominationEffect::SeekOwner(None)]);
-    peer.at(sought + 100, NominationEvent::SignOfOwner { lasts: PROTECTION });
+    assert_eq!(peer.did, [NominationEffect::ProbeOwner(None)]);
+    peer.at(sought + 100, NominationEvent::OwnerSeen { lasts: PROTECTION });
     let again = peer.ticks(sought + 100, 20_000).expect("seeks again");
     assert!(again >= sought + 3000, "{again} ms");
     assert_eq!(
         peer.did,
-        [NominationEffect::SeekOwner(None), NominationEffect::SeekOwner(None)]
+        [NominationEffect::ProbeOwner(None), NominationEffect::ProbeOwner(None)]
     );
     peer.ticks(again, 30_000).expect("starts: nothing was found");
     assert_eq!(peer.did.last(), Some(&NominationEffect::StartSink { above: Epoch(1) }));
 }
 
 #[test]
-fn a_newer_claim_stops_an_owner_that_has_not_noticed() {
+fn newer_claim_stops_stale_owner() {
     let mut peer = Peer::running(1);
     peer.at(100, NominationEvent::ClaimSeen(claim("b", 2)));
     assert_eq!(peer.did, [NominationEffect::StopSink]);
 }
 
 #[test]
-fn a_peer_that_may_no_longer_run_the_task_hands_it_over() {
+fn ineligible_peer_hands_task_over() {
     let mut peer = Peer::running(1);
     peer.at(100, roster(None, false));
     assert_eq!(peer.did[1..], [NominationEffect::StopSink]);
@@ -370,7 +370,7 @@ fn a_peer_that_may_no_longer_run_the_task_hands_it_over() {
 }
 
 #[test]
-fn an_owner_that_is_alone_keeps_working() {
+fn isolated_owner_keeps_running() {
     let mut peer = Peer::running(1);
     peer.at(
         100,

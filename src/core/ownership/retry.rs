@@ -21,13 +21,13 @@ pub(crate) const AVOID_MAX: Duration = Duration::from_secs(300);
 /// The initial period for which a peer leaves a task to others when it cannot run the task itself. It is long enough for the
 /// next two peers in the ranking (1 s each) to try. If they fail too, the database itself is down, and the first peer whose
 /// retry succeeds runs the task.
-pub(crate) const CANNOT_MIN: Duration = Duration::from_secs(4);
+pub(crate) const MOVE_DELAY_MIN: Duration = Duration::from_secs(4);
 /// The maximum period for which a peer leaves a task to others when it cannot run the task itself. This bounds how long it
 /// takes to notice that a database is back after a long outage.
-pub(crate) const CANNOT_MAX: Duration = Duration::from_secs(30);
+pub(crate) const MOVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum RetryAction {
     /// Try again here after this delay.
     Again(Duration),
     /// Leave the task to other peers for this long.
@@ -62,37 +62,39 @@ pub struct RetryStatus {
 
 impl Retry {
     /// Sets the current policy, and the number of moves that currently count toward the limit.
-    pub(crate) fn judge_by(&mut self, policy: Policy, moves: u32) {
+    pub(crate) fn set_policy(&mut self, policy: Policy, moves: u32) {
         (self.policy, self.moves_seen) = (policy, moves);
     }
 
     /// Records a failure. `is_here` means that a retry on this peer may succeed.
-    pub(crate) fn failed(&mut self, is_here: bool, now: Duration, random: u64) -> Next {
+    pub(crate) fn record_failure(&mut self, is_here: bool, now: Duration, random: u64) -> RetryAction {
         let restart = &self.policy.restart;
         let next = if is_here {
-            self.attempts.failed(restart, now, random)
+            self.attempts.record_failure(restart, now, random)
         } else {
-            self.attempts.cannot(restart, now)
+            self.attempts.require_move(restart, now)
         };
         match next {
-            Next::Again(wait) => self.not_before = now + wait,
-            Next::Move(_) if self.policy.reschedule.attempts.is_some_and(|most| self.moves_seen >= most) => return Next::Fail,
-            Next::Move(wait) => {
+            RetryAction::Again(wait) => self.not_before = now + wait,
+            RetryAction::Move(_) if self.policy.reschedule.attempts.is_some_and(|most| self.moves_seen >= most) => {
+                return RetryAction::Fail;
+            }
+            RetryAction::Move(wait) => {
                 self.moves_seen = self.moves_seen.saturating_add(1);
                 self.not_before = now + wait;
             }
-            Next::Fail => {}
+            RetryAction::Fail => {}
         }
         next
     }
 
     /// Records how long the task ran, if it had acquired the fence before it ended.
-    pub(crate) fn ran_for(&mut self, time: Duration) {
-        self.attempts.ran_for(&self.policy.restart, time);
+    pub(crate) fn record_uptime(&mut self, time: Duration) {
+        self.attempts.record_uptime(&self.policy.restart, time);
     }
 
     /// Resets the state, because an operator requested it or the job changed.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.attempts.reset();
         self.not_before = Duration::ZERO;
     }
@@ -113,7 +115,7 @@ impl Retry {
     }
 
     /// Returns the message that explains why the job failed. `text` is the last error.
-    pub(crate) fn given_up(&self, text: &str) -> String {
+    pub(crate) fn failure_message(&self, text: &str) -> String {
         format!(
             "gave up after {} {} between peers, the maximum that `reschedule` allows: {text}",
             self.moves_seen,
@@ -122,7 +124,7 @@ impl Retry {
     }
 
     /// Returns the current retry status; `None` if nothing has failed since the last reset.
-    pub(crate) fn standing(&self, now: Duration) -> Option<RetryStatus> {
+    pub(crate) fn status(&self, now: Duration) -> Option<RetryStatus> {
         let moves_max = self.policy.reschedule.attempts;
         let standing = RetryStatus {
             attempts: self.attempts.failures(&self.policy.restart, now),
@@ -148,20 +150,20 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     /// Records a failure that a retry may fix.
-    pub(crate) fn failed(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> Next {
-        self.forget(policy, now);
+    pub(crate) fn record_failure(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> RetryAction {
+        self.prune(policy, now);
         self.failures.push_back(now);
         let failures = count(&self.failures);
         if failures > policy.attempts {
             return self.moved(AVOID_MIN, AVOID_MAX);
         }
-        Next::Again(jittered(policy.delay(failures), random))
+        RetryAction::Again(jittered(policy.delay(failures), random))
     }
 
     /// Records a failure that only a move to another peer may fix.
-    pub(crate) fn cannot(&mut self, policy: &RestartPolicy, now: Duration) -> Next {
-        self.forget(policy, now);
-        self.moved(CANNOT_MIN, CANNOT_MAX)
+    pub(crate) fn require_move(&mut self, policy: &RestartPolicy, now: Duration) -> RetryAction {
+        self.prune(policy, now);
+        self.moved(MOVE_DELAY_MIN, MOVE_DELAY_MAX)
     }
 
     /// Returns the number of failures that count toward the attempt limit at `now`. A move resets it to 0.
@@ -176,20 +178,20 @@ impl Attempts {
     }
 
     /// Records how long the task ran before it ended. Running for a whole interval clears all earlier failures.
-    pub(crate) fn ran_for(&mut self, policy: &RestartPolicy, time: Duration) {
+    pub(crate) fn record_uptime(&mut self, policy: &RestartPolicy, time: Duration) {
         if time >= policy.interval() {
             self.reset();
         }
     }
 
-    fn moved(&mut self, avoid_min: Duration, avoid_max: Duration) -> Next {
+    fn moved(&mut self, avoid_min: Duration, avoid_max: Duration) -> RetryAction {
         let avoid = Backoff::doubling(avoid_min, avoid_max).delay(self.moves);
         self.moves = self.moves.saturating_add(1);
         self.failures.clear();
-        Next::Move(avoid)
+        RetryAction::Move(avoid)
     }
 
-    fn forget(&mut self, policy: &RestartPolicy, now: Duration) {
+    fn prune(&mut self, policy: &RestartPolicy, now: Duration) {
         while self
             .failures
             .front()
@@ -221,35 +223,41 @@ mod tests {
     #[test]
     fn delays_double_and_the_sixth_failure_moves_the_task() {
         let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
-        let next: Vec<Next> = (0..6).map(|n| attempts.failed(&policy, s(n * 10), 0)).collect();
-        let again = |seconds| Next::Again(s(seconds));
-        assert_eq!(next, [again(1), again(2), again(4), again(8), again(16), Next::Move(s(30))]);
+        let next: Vec<RetryAction> = (0..6).map(|n| attempts.record_failure(&policy, s(n * 10), 0)).collect();
+        let again = |seconds| RetryAction::Again(s(seconds));
+        assert_eq!(
+            next,
+            [again(1), again(2), again(4), again(8), again(16), RetryAction::Move(s(30))]
+        );
     }
 
     #[test]
-    fn avoiding_grows_to_five_minutes_and_health_forgives() {
+    fn avoidance_grows_to_limit_and_resets_when_healthy() {
         let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
-        let mut sixth = |now| (0..6).map(|_| attempts.failed(&policy, s(now), 0)).last();
-        let next: Vec<Option<Next>> = (0..5).map(&mut sixth).collect();
-        assert_eq!(next, [30, 60, 120, 240, 300].map(|seconds| Some(Next::Move(s(seconds)))));
-        attempts.ran_for(&policy, s(599));
-        assert_eq!(attempts.cannot(&policy, s(9)), Next::Move(CANNOT_MAX));
-        attempts.ran_for(&policy, s(600));
-        assert_eq!(attempts.cannot(&policy, s(9)), Next::Move(CANNOT_MIN));
+        let mut sixth = |now| (0..6).map(|_| attempts.record_failure(&policy, s(now), 0)).last();
+        let next: Vec<Option<RetryAction>> = (0..5).map(&mut sixth).collect();
+        assert_eq!(
+            next,
+            [30, 60, 120, 240, 300].map(|seconds| Some(RetryAction::Move(s(seconds))))
+        );
+        attempts.record_uptime(&policy, s(599));
+        assert_eq!(attempts.require_move(&policy, s(9)), RetryAction::Move(MOVE_DELAY_MAX));
+        attempts.record_uptime(&policy, s(600));
+        assert_eq!(attempts.require_move(&policy, s(9)), RetryAction::Move(MOVE_DELAY_MIN));
     }
 
     #[test]
-    fn what_nobody_can_is_tried_again_by_everybody_twice_a_minute() {
+    fn unrunnable_job_is_retried_twice_per_minute() {
         let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
-        let next: Vec<Next> = (0..5).map(|n| attempts.cannot(&policy, s(n))).collect();
-        assert_eq!(next, [4, 8, 16, 30, 30].map(|seconds| Next::Move(s(seconds))));
+        let next: Vec<RetryAction> = (0..5).map(|n| attempts.require_move(&policy, s(n))).collect();
+        assert_eq!(next, [4, 8, 16, 30, 30].map(|seconds| RetryAction::Move(s(seconds))));
     }
 
     #[test]
-    fn failures_far_apart_stay_here() {
+    fn infrequent_failures_do_not_move_task() {
         let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
         for n in 0..50 {
-            assert_eq!(attempts.failed(&policy, s(n * 601), 0), Next::Again(s(1)));
+            assert_eq!(attempts.record_failure(&policy, s(n * 601), 0), RetryAction::Again(s(1)));
         }
     }
 

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_alias_stands_for_a_known_name() {
+    fn aliases_resolve_to_known_names() {
         for (alias, known) in ALIASES {
             assert!(KNOWN.contains(&known), "{alias} stands for {known}");
             assert_eq!(canonical(alias), known);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn families_of_names_need_their_last_part() {
+    fn attribute_prefix_alone_is_rejected() {
         let good = ["meta.rack", "meta.a.b", "attr.reach.10.0.0.1:3306", "attr.reach.[::1]:3306"];
         let bad = [
             "meta.",
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_nomad_without_meaning_here_is_refused_with_ours() {
+    fn unsupported_nomad_attribute_suggests_alternative() {
         assert_eq!(check("attr.nomad.version"), Err("${attr.peer.version}"));
         assert_eq!(check("node.pool"), Err("${node.class}"));
         assert!(check("attr.driver.docker").is_err_and(|fix| fix.contains("meta.KEY")));

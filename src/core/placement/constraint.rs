@@ -26,7 +26,7 @@ const SEARCH_BYTES_MAX: usize = 128 << 10;
 /// Number of compiled patterns that each thread caches, because placement evaluates the same patterns on every roster change. The
 /// cache fits all patterns of one job, so none is compiled twice in a ranking. A typical pattern takes a few KiB; the worst case
 /// is 40 MB in total.
-const REMEMBERED_MAX: usize = 5 * CONSTRAINTS_MAX;
+const CACHE_ENTRIES_MAX: usize = 5 * CONSTRAINTS_MAX;
 /// Maximum number of constraints at each level of a job file. The same limit applies to affinities and to spreads. It is a guess,
 /// far above normal use.
 pub(crate) const CONSTRAINTS_MAX: usize = 32;
@@ -36,7 +36,7 @@ const OPERATORS: &str = "one of =, ==, is, !=, not, <, <=, >, >=, regexp, set_co
      version, semver, is_set, is_not_set, distinct_hosts, distinct_property";
 
 /// The operators that an affinity may use: those that test a single peer. Also listed in the `expected` field of a fault.
-const GRADED: [&str; 15] = [
+const AFFINITY_OPERATORS: [&str; 15] = [
     "=",
     "==",
     "is",
@@ -102,11 +102,11 @@ pub(crate) fn check(constraint: &Constraint) -> Vec<Fault> {
 }
 
 /// Validates the condition of an affinity, and returns all its faults.
-pub(crate) fn check_graded(constraint: &Constraint) -> Vec<Fault> {
+pub(crate) fn check_affinity(constraint: &Constraint) -> Vec<Fault> {
     let mut faults = check(constraint);
     let operator = constraint.operator.as_str();
-    if !GRADED.contains(&operator) && OPERATORS.split([' ', ',']).any(|word| word == operator) {
-        let expected = format!("one of {}", GRADED.join(", "));
+    if !AFFINITY_OPERATORS.contains(&operator) && OPERATORS.split([' ', ',']).any(|word| word == operator) {
+        let expected = format!("one of {}", AFFINITY_OPERATORS.join(", "));
         let refused = refusal(
             format!("operator `{operator}` in an affinity"),
             expected,
@@ -242,7 +242,7 @@ fn checked_pattern(pattern: &str) -> Result<Regex, Refusal> {
 
 impl Rule {
     /// Whether a peer with these attributes satisfies the rule, regardless of where the job's other task runs.
-    pub(crate) fn holds(&self, attributes: &Attributes) -> bool {
+    pub(crate) fn matches(&self, attributes: &Attributes) -> bool {
         let (left, right) = (self.left.resolve(attributes), self.right.resolve(attributes));
         match &self.test {
             Test::IsSet | Test::DistinctProperty(_) => left.is_some(),
@@ -251,7 +251,7 @@ impl Rule {
             // A missing attribute counts as empty here: a peer without it passes (Nomad does the same).
             Test::Differ => left.unwrap_or_default() != right.unwrap_or_default(),
             _ => match (left, right) {
-                (Some(left), Some(right)) => self.both(left, right),
+                (Some(left), Some(right)) => self.test_operands(left, right),
                 _ => false,
             },
         }
@@ -259,7 +259,7 @@ impl Rule {
 
     /// Whether a task may run on the peer with attributes `own` while the job's other task runs on the peer with attributes
     /// `other`.
-    pub(crate) fn holds_beside(&self, own: &Attributes, other: &Attributes) -> bool {
+    pub(crate) fn matches_pair(&self, own: &Attributes, other: &Attributes) -> bool {
         const ID: &str = "node.unique.id";
         match &self.test {
             Test::DistinctHosts(is_on) => !is_on || own.get(ID) != other.get(ID),
@@ -269,16 +269,16 @@ impl Rule {
     }
 
     /// Whether the rule relates the placement of a job's two tasks.
-    pub(crate) fn is_about_both(&self) -> bool {
+    pub(crate) fn is_pairwise(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_) | Test::DistinctProperty(_))
     }
 
     /// Whether the rule is `distinct_hosts`, enabled or not.
-    pub(crate) fn is_about_hosts(&self) -> bool {
+    pub(crate) fn is_distinct_hosts(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_))
     }
 
-    fn both(&self, left: &str, right: &str) -> bool {
+    fn test_operands(&self, left: &str, right: &str) -> bool {
         match &self.test {
             Test::Equal => left == right,
             Test::Ordered(accepts) => compare(left, right).is_some_and(accepts),
@@ -286,8 +286,8 @@ impl Rule {
             Test::Matches(None) => pattern_of(right).is_ok_and(|regex| regex.is_match(left)),
             Test::ContainsAll => elements(left).is_superset(&elements(right)),
             Test::ContainsAny => !elements(left).is_disjoint(&elements(right)),
-            Test::Version(_, Some(rule)) => rule.holds(left),
-            Test::Version(dialect, None) => VersionRule::parse(right, *dialect).is_ok_and(|rule| rule.holds(left)),
+            Test::Version(_, Some(rule)) => rule.matches(left),
+            Test::Version(dialect, None) => VersionRule::parse(right, *dialect).is_ok_and(|rule| rule.matches(left)),
             Test::Differ | Test::IsSet | Test::IsNotSet | Test::DistinctHosts(_) | Test::DistinctProperty(_) => {
                 unreachable!("decided without both sides")
             }
@@ -366,7 +366,7 @@ fn compare(left: &str, right: &str) -> Option<Ordering> {
 
 thread_local! {
     /// Cache of recently compiled patterns, newest last. Errors are cached too, because a failed compilation takes just as long.
-    static REMEMBERED: RefCell<Vec<(String, Result<Regex, regex::Error>)>> = const { RefCell::new(Vec::new()) };
+    static FAILURE_WINDOW: RefCell<Vec<(String, Result<Regex, regex::Error>)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Returns the compiled pattern, from the cache if possible. The result depends only on the text.
@@ -376,7 +376,7 @@ fn pattern_of(pattern: &str) -> Result<Regex, regex::Error> {
             "the pattern is longer than {PATTERN_BYTES_MAX} bytes"
         )));
     }
-    REMEMBERED.with_borrow_mut(|remembered| {
+    FAILURE_WINDOW.with_borrow_mut(|remembered| {
         if let Some((_, compiled)) = remembered.iter().find(|(text, _)| text == pattern) {
             return compiled.clone();
         }
@@ -384,7 +384,7 @@ fn pattern_of(pattern: &str) -> Result<Regex, regex::Error> {
             .size_limit(REGEX_BYTES_MAX)
             .dfa_size_limit(SEARCH_BYTES_MAX)
             .build();
-        if remembered.len() == REMEMBERED_MAX {
+        if remembered.len() == CACHE_ENTRIES_MAX {
             drop(remembered.remove(0));
         }
         remembered.push((pattern.to_owned(), builder.clone()));

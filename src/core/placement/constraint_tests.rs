@@ -105,15 +105,15 @@ const TRUTH: &[(&str, &str, &str, bool)] = &[
 ];
 
 #[test]
-fn the_truth_table_holds_with_its_edges() {
+fn operators_match_truth_table() {
     for (attribute, operator, value, expected) in TRUTH {
         let rule = compile(&constraint(attribute, operator, value)).expect("compiles");
-        assert_eq!(rule.holds(&attributes()), *expected, "{}", rule.text());
+        assert_eq!(rule.matches(&attributes()), *expected, "{}", rule.text());
     }
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_constraints_are_rejected() {
     let cases = [
         ("", "=", "x", "no attribute"),
         ("${node.planet}", "=", "x", "attribute `node.planet`"),
@@ -152,23 +152,23 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn both_sides_and_the_operator_are_all_reported_at_once() {
+fn reports_all_operand_and_operator_errors() {
     let faults = check(&constraint("${node.planet}", "~", "${nope}"));
     let told: Vec<&str> = faults.iter().map(|fault| fault.found.as_str()).collect();
     assert_eq!(told, ["attribute `node.planet`", "attribute `nope`", "operator `~`"]);
 }
 
 #[test]
-fn an_affinity_takes_only_what_has_a_value() {
+fn affinity_requires_value_operator() {
     for operator in ["is_set", "is_not_set", "distinct_hosts", "distinct_property"] {
         let attribute = if operator == "distinct_hosts" { "" } else { "${node.class}" };
-        let faults = check_graded(&constraint(attribute, operator, ""));
+        let faults = check_affinity(&constraint(attribute, operator, ""));
         assert_eq!(faults.len(), 1, "{faults:?}");
         assert!(faults[0].found.ends_with("in an affinity"), "{}", faults[0].found);
     }
-    for operator in GRADED {
+    for operator in AFFINITY_OPERATORS {
         assert!(
-            check_graded(&constraint("${node.class}", operator, "1")).is_empty(),
+            check_affinity(&constraint("${node.class}", operator, "1")).is_empty(),
             "{operator}"
         );
     }
@@ -195,7 +195,7 @@ fn distinct_rules_consider_the_other_task() {
             Attributes::from(facts.map(|(key, value)| (key.to_owned(), value.to_owned())))
         };
         let other = peer(if *is_same { "one" } else { "two" }, other);
-        assert_eq!(rule.holds_beside(&peer("one", own), &other), *expected, "{operator} {value}");
-        assert_eq!(rule.is_about_both(), *operator != "=");
+        assert_eq!(rule.matches_pair(&peer("one", own), &other), *expected, "{operator} {value}");
+        assert_eq!(rule.is_pairwise(), *operator != "=");
     }
 }

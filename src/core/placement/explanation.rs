@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
-use crate::core::placement::summary::{Placed, VerdictTotals};
+use crate::core::placement::summary::{JobRankings, VerdictTotals};
 
 /// Explanations kept per job.
 pub(crate) const EXPLANATIONS_MAX: usize = 5;
@@ -37,7 +37,7 @@ pub(crate) struct Explanations {
 
 impl Explanations {
     /// Records the current placement tables. `at` is called for a timestamp only if they have changed.
-    pub(crate) fn observe(&mut self, placed: &Placed, at: impl FnOnce() -> String) {
+    pub(crate) fn observe(&mut self, placed: &JobRankings, at: impl FnOnce() -> String) {
         let now = lines(placed);
         let text = match &self.known {
             None => first(placed),
@@ -54,7 +54,7 @@ impl Explanations {
     }
 }
 
-fn lines(placed: &Placed) -> BTreeMap<(Task, NodeId), Line> {
+fn lines(placed: &JobRankings) -> BTreeMap<(Task, NodeId), Line> {
     let of = |task: Task, ranking: &Ranking| {
         let line = |verdict: &PeerVerdict| {
             // Ignore the rule text of a full peer: it includes the task count, which changes constantly.
@@ -72,13 +72,13 @@ fn lines(placed: &Placed) -> BTreeMap<(Task, NodeId), Line> {
         .collect()
 }
 
-fn first(placed: &Placed) -> String {
+fn first(placed: &JobRankings) -> String {
     let part = |task: Task, ranking: &Ranking| {
         let known = ranking.verdicts.len();
         format!(
             "{}: {} of {known} peers eligible",
             task.as_str(),
-            VerdictTotals::of(ranking).eligible
+            VerdictTotals::new(ranking).eligible
         )
     };
     format!("{}, {}", part(Task::Source, &placed.source), part(Task::Sink, &placed.sink))
@@ -121,11 +121,11 @@ mod tests {
     use crate::core::placement::ranking::tests::{member, spec};
 
     fn observe(explanations: &mut Explanations, roster: &[Member], at: &str) {
-        explanations.observe(&Placed::of(&spec("orders"), roster, None, None), || at.to_owned());
+        explanations.observe(&JobRankings::new(&spec("orders"), roster, None, None), || at.to_owned());
     }
 
     #[test]
-    fn only_a_changed_table_is_explained_and_by_what_changed() {
+    fn explains_only_placement_changes() {
         let mut roster = vec![member("sh-1", "shanghai"), member("bj-1", "beijing")];
         let mut explanations = Explanations::default();
         observe(&mut explanations, &roster, "t1");
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn five_are_kept_and_a_crowd_is_counted() {
+    fn history_and_peer_lists_are_bounded() {
         let mut roster: Vec<Member> = (0..9).map(|n| member(&format!("p{n}"), "shanghai")).collect();
         let mut explanations = Explanations::default();
         for n in 0..9 {

@@ -30,23 +30,23 @@ pub(crate) struct Preference {
 
 /// The compiled preferences of one task, with the task counts of the current roster.
 #[derive(Debug)]
-pub(crate) struct Wishes {
+pub(crate) struct Scorer {
     /// Each affinity's rule and weight. The rule is `None` if only a newer version can compile it; such a rule matches no peer.
     affinities: Vec<(Option<Rule>, i64)>,
-    spreads: Vec<Shares>,
+    spreads: Vec<SpreadCounts>,
     /// Number of tasks on all live peers, including the task being placed.
     tasks: i64,
 }
 
 /// One spread rule, with the number of running tasks for each value of its attribute.
 #[derive(Debug)]
-struct Shares {
+struct SpreadCounts {
     value: Option<Rule>,
     spread: Spread,
     used: BTreeMap<String, i64>,
 }
 
-impl Wishes {
+impl Scorer {
     /// Compiles the job-level and task-level preferences. `running` is the peer that currently runs the task; the task is
     /// excluded from that peer's count.
     pub(crate) fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
@@ -67,7 +67,7 @@ impl Wishes {
             roster
                 .iter()
                 .filter(|member| member.is_live())
-                .map(|member| (member.attributes(), tasks_beside(member, running)))
+                .map(|member| (member.attributes(), other_tasks(member, running)))
                 .collect()
         };
         Self {
@@ -75,20 +75,23 @@ impl Wishes {
                 .map(|wish| (compile(&wish.test).ok(), i64::from(wish.weight)))
                 .collect(),
             tasks: counted.iter().map(|(_, tasks)| tasks).sum::<i64>() + 1,
-            spreads: spreads.into_iter().map(|spread| Shares::new(spread, &counted)).collect(),
+            spreads: spreads
+                .into_iter()
+                .map(|spread| SpreadCounts::new(spread, &counted))
+                .collect(),
         }
     }
 
     /// Scores a peer with these attributes.
-    pub(crate) fn of(&self, attributes: &Attributes) -> Preference {
-        let matches = |rule: &Option<Rule>| rule.as_ref().is_some_and(|rule| rule.holds(attributes));
+    pub(crate) fn score(&self, attributes: &Attributes) -> Preference {
+        let matches = |rule: &Option<Rule>| rule.as_ref().is_some_and(|rule| rule.matches(attributes));
         let matching = self.affinities.iter().filter(|(rule, _)| matches(rule));
         let affinity_points = matching.map(|(_, weight)| weight).sum();
         let weights: i64 = self.affinities.iter().map(|(_, weight)| weight.abs()).sum();
         let spread_points = self
             .spreads
             .iter()
-            .map(|shares| i64::from(shares.spread.weight) * shares.room(attributes, self.tasks))
+            .map(|shares| i64::from(shares.spread.weight) * shares.headroom(attributes, self.tasks))
             .sum();
         let shares: i64 = self.spreads.iter().map(|shares| i64::from(shares.spread.weight)).sum();
         Preference {
@@ -100,7 +103,7 @@ impl Wishes {
     }
 }
 
-fn tasks_beside(member: &Member, running: Option<&NodeId>) -> i64 {
+fn other_tasks(member: &Member, running: Option<&NodeId>) -> i64 {
     let tasks = i64::from(member.tasks.total());
     if running == Some(&member.id) {
         (tasks - 1).max(0)
@@ -115,7 +118,7 @@ fn thousandths(points: i64, whole: i64) -> Option<i32> {
     i32::try_from(part).ok()
 }
 
-impl Shares {
+impl SpreadCounts {
     fn new(spread: &Spread, counted: &[(Attributes, i64)]) -> Self {
         // Resolve the spread's attribute in the same way as the left operand of a constraint.
         let left = Constraint {
@@ -147,7 +150,7 @@ impl Shares {
 
     /// Returns how much room is left in a peer's bucket, multiplied by 1000 × `tasks`. Before scaling, 1 means that the bucket is
     /// empty, and -1 means that it is full or that the peer lacks the attribute.
-    fn room(&self, attributes: &Attributes, tasks: i64) -> i64 {
+    fn headroom(&self, attributes: &Attributes, tasks: i64) -> i64 {
         let least = -tasks * THOUSAND;
         let Some(value) = self.value_of(attributes) else {
             return least;

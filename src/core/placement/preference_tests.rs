@@ -66,7 +66,7 @@ fn order(spec: &JobSpec, roster: &[Member]) -> Vec<String> {
 }
 
 #[test]
-fn affinities_are_one_weighted_sum_over_all_levels() {
+fn affinity_weights_sum_across_levels() {
     let mut spec = wishing(vec![affinity("${meta.rack}", "r1", 50)], vec![]);
     spec.preferences.affinities = vec![affinity("${node.name}", "b", -25), affinity("${meta.none}", "x", 25)];
     spec.source.preferences.affinities = vec![affinity("${node.name}", "c", 100)];
@@ -83,14 +83,14 @@ fn affinities_are_one_weighted_sum_over_all_levels() {
 }
 
 #[test]
-fn an_affinity_of_a_newer_version_matches_nobody() {
+fn unknown_affinity_matches_no_peer() {
     let mut wish = affinity("${meta.rack}", "r1", 50);
     wish.test.operator = "resembles".into();
     assert_eq!(parts(&wishing(vec![wish], vec![]), &[peer("a", "r1", 0)]), [(Some(0), None)]);
 }
 
 #[test]
-fn an_even_spread_goes_to_the_value_with_the_fewest_tasks() {
+fn even_spread_prefers_least_loaded_value() {
     let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 2), peer("b", "r1", 0), peer("c", "r2", 1), peer("d", "", 0)];
     // There are four tasks, including the one being placed. Rack r1 runs 2, and r2 runs 1.
@@ -103,7 +103,7 @@ fn an_even_spread_goes_to_the_value_with_the_fewest_tasks() {
 }
 
 #[test]
-fn targets_are_shares_and_the_rest_is_shared_by_all_others() {
+fn unlisted_values_share_remaining_percentage() {
     let spec = wishing(vec![], vec![spread("${meta.rack}", &[("r1", 50), ("r2", 25), ("r9", 0)])]);
     let racks = [
         ("a", "r1", 1),
@@ -125,7 +125,7 @@ fn targets_are_shares_and_the_rest_is_shared_by_all_others() {
 }
 
 #[test]
-fn affinity_goes_before_spread() {
+fn affinity_outranks_spread() {
     let spec = wishing(vec![affinity("${node.name}", "a", 1)], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 7), peer("b", "r2", 0)];
     assert_eq!(order(&spec, &roster), ["a", "b"]);
@@ -134,15 +134,15 @@ fn affinity_goes_before_spread() {
 }
 
 #[test]
-fn the_task_that_is_judged_does_not_count_against_its_own_peer() {
+fn ranked_task_is_excluded_from_peer_load() {
     let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 1), peer("b", "r2", 0)];
-    let wishes = Wishes::new(&spec, Task::Sink, &roster, Some(&roster[0].id));
-    assert_eq!(wishes.of(&roster[0].attributes()), wishes.of(&roster[1].attributes()));
+    let wishes = Scorer::new(&spec, Task::Sink, &roster, Some(&roster[0].id));
+    assert_eq!(wishes.score(&roster[0].attributes()), wishes.score(&roster[1].attributes()));
 }
 
 #[test]
-fn dead_peers_tasks_do_not_count() {
+fn tasks_of_dead_peers_are_ignored() {
     let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
     let mut roster = [peer("a", "r1", 5), peer("b", "r1", 0), peer("c", "r2", 1)];
     roster[0].state = crate::core::member::MemberState::Dead;
@@ -163,7 +163,7 @@ fn rosters() -> impl Strategy<Value = Vec<Member>> {
 
 proptest! {
     #[test]
-    fn a_peer_without_tasks_that_comes_or_goes_does_not_reorder_the_others(roster in rosters(), rack in "[a-e]?", share in 0_u32..=100) {
+    fn idle_peer_does_not_affect_order_of_others(roster in rosters(), rack in "[a-e]?", share in 0_u32..=100) {
         let wishes = vec![affinity("${node.datacenter}", "beijing", 30), affinity("${meta.rack}", "a", -20)];
         let spreads = vec![spread("${meta.rack}", &[("a", share)]), spread("${node.datacenter}", &[])];
         let spec = wishing(wishes, spreads);
@@ -175,7 +175,7 @@ proptest! {
     }
 
     #[test]
-    fn the_parts_stay_within_one_and_the_order_follows_them(roster in rosters(), share in 0_u32..=100) {
+    fn scores_are_bounded_and_determine_order(roster in rosters(), share in 0_u32..=100) {
         let spec = wishing(vec![affinity("${meta.rack}", "a", -20)], vec![spread("${meta.rack}", &[("b", share)])]);
         let ranking = rank(&spec, Task::Sink, &roster);
         let part = |id: &NodeId| ranking.verdicts.iter().find(|verdict| verdict.peer == *id).map(|verdict| (verdict.affinity, verdict.spread));

@@ -14,7 +14,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::{Constraint, JobSpec, Task};
 use crate::core::member::{Attributes, Member, MemberState};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
-use crate::core::placement::preference::Wishes;
+use crate::core::placement::preference::Scorer;
 use crate::core::stable_hash::hash64;
 
 /// Maximum weight of a peer, which is the number of hashes (tickets) computed for it in rendezvous hashing. A higher limit gives
@@ -85,7 +85,7 @@ impl Ranking {
 
 impl Ranking {
     /// Explains why no peer is eligible, by listing each peer with its reason. Peers excluded by a rule come first.
-    pub fn why_nobody(&self, task: Task) -> String {
+    pub fn unplaced_reason(&self, task: Task) -> String {
         let words = [Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead];
         let of_word = |word| self.verdicts.iter().filter(move |verdict| verdict.verdict == word);
         let out = words.into_iter().flat_map(of_word);
@@ -108,7 +108,7 @@ impl Ranking {
 
 /// Inputs to a ranking other than the spec and the roster.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Circumstances<'a> {
+pub(crate) struct RankContext<'a> {
     /// Peers on which this task failed recently. They rank after all others.
     pub avoid: &'a [NodeId],
     /// The peer that currently runs the task. It stays eligible even if it is at capacity.
@@ -118,30 +118,30 @@ pub(crate) struct Circumstances<'a> {
 }
 
 pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
-    rank_with(spec, task, roster, Circumstances::default())
+    rank_with(spec, task, roster, RankContext::default())
 }
 
-/// Ranks the roster for a task, taking `circumstances` into account.
-pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: Circumstances<'_>) -> Ranking {
-    let rules = Rules::of(spec, task);
-    let wishes = Wishes::new(spec, task, roster, circumstances.running);
+/// Ranks the roster for a task, taking `context` into account.
+pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: RankContext<'_>) -> Ranking {
+    let rules = Rules::new(spec, task);
+    let scorer = Scorer::new(spec, task, roster, context.running);
     let facts: Vec<Attributes> = roster.iter().map(Member::attributes).collect();
     let mut judged: Vec<(Outcome, String)> = roster
         .iter()
         .zip(&facts)
-        .map(|(member, facts)| judge(spec, &rules, member, facts, circumstances))
+        .map(|(member, facts)| evaluate_peer(spec, &rules, member, facts, context))
         .collect();
     if task == Task::Sink && !rules.both.is_empty() {
-        without_a_source(spec, &rules, roster, circumstances, &mut judged);
+        exclude_unpairable(spec, &rules, roster, context, &mut judged);
     }
-    let chosen = obey_move(spec, task, roster, &mut judged);
+    let chosen = pinned_peer(spec, task, roster, &mut judged);
     let mut ranking = Ranking::default();
     let mut order = Vec::new();
     for ((member, facts), (verdict, rule)) in roster.iter().zip(&facts).zip(judged) {
         let score = score(&spec.name.0, task, member);
-        let preference = wishes.of(facts);
+        let preference = scorer.score(facts);
         if may_run(verdict) {
-            let is_avoided = circumstances.avoid.contains(&member.id);
+            let is_avoided = context.avoid.contains(&member.id);
             order.push((
                 (is_avoided, chosen != Some(&member.id)),
                 Reverse((preference, score)),
@@ -165,7 +165,7 @@ pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumsta
 
 /// Returns the peer chosen with `peer move`, if it is eligible. While the move to that peer is in progress, all other peers are
 /// marked as excluded.
-fn obey_move<'a>(spec: &JobSpec, task: Task, roster: &'a [Member], judged: &mut [(Outcome, String)]) -> Option<&'a NodeId> {
+fn pinned_peer<'a>(spec: &JobSpec, task: Task, roster: &'a [Member], judged: &mut [(Outcome, String)]) -> Option<&'a NodeId> {
     let preferences = if task == Task::Source {
         &spec.source.preferences
     } else {
@@ -197,7 +197,7 @@ struct Rules {
 }
 
 impl Rules {
-    fn of(spec: &JobSpec, task: Task) -> Self {
+    fn new(spec: &JobSpec, task: Task) -> Self {
         let (own, others) = match task {
             Task::Source => (&spec.source.constraints, &spec.sink.constraints),
             Task::Sink => (&spec.sink.constraints, &spec.source.constraints),
@@ -222,35 +222,35 @@ impl Rules {
             .chain(&spec.sink.constraints);
         let mut both: Vec<Rule> = all
             .filter_map(|constraint| compile(constraint).ok())
-            .filter(Rule::is_about_both)
+            .filter(Rule::is_pairwise)
             .collect();
         // Only the first `distinct_hosts` constraint applies.
         let mut is_first = true;
-        both.retain(|rule| !rule.is_about_hosts() || std::mem::take(&mut is_first));
+        both.retain(|rule| !rule.is_distinct_hosts() || std::mem::take(&mut is_first));
         let of_other = others
             .iter()
             .filter_map(|constraint| compile(constraint).ok())
-            .filter(Rule::is_about_both);
+            .filter(Rule::is_pairwise);
         let own = own.into_iter().chain(of_other.map(Ok)).collect();
         Self { own, both }
     }
 
     /// Returns the first rule that this pair of peers violates.
-    fn broken_beside(&self, own: &Attributes, other: &Attributes) -> Option<&Rule> {
-        self.both.iter().find(|rule| !rule.holds_beside(own, other))
+    fn violated_by_pair(&self, own: &Attributes, other: &Attributes) -> Option<&Rule> {
+        self.both.iter().find(|rule| !rule.matches_pair(own, other))
     }
 }
 
 /// Excludes the sink candidates that would leave no eligible peer for the source task. The peer that currently runs the sink is
 /// excluded only if another candidate does leave one. Otherwise, stopping the sink would gain nothing.
-fn without_a_source(
+fn exclude_unpairable(
     spec: &JobSpec,
     rules: &Rules,
     roster: &[Member],
-    circumstances: Circumstances<'_>,
+    context: RankContext<'_>,
     judged: &mut [(Outcome, String)],
 ) {
-    let of_source = Rules::of(spec, Task::Source);
+    let of_source = Rules::new(spec, Task::Source);
     // Full and draining peers count as candidates: the source task itself may be what fills a peer, and a draining peer has not
     // left yet.
     let is_candidate = |member: &&Member| {
@@ -258,20 +258,20 @@ fn without_a_source(
             is_draining: false,
             ..(*member).clone()
         };
-        let verdict = judge(spec, &of_source, &member, &member.attributes(), Circumstances::default()).0;
+        let verdict = evaluate_peer(spec, &of_source, &member, &member.attributes(), RankContext::default()).0;
         !matches!(verdict, Outcome::Dead | Outcome::Excluded)
     };
     let candidates: Vec<Attributes> = roster.iter().filter(is_candidate).map(Member::attributes).collect();
     let has_source = |member: &Member| {
         let own = member.attributes();
-        candidates.iter().any(|other| rules.broken_beside(&own, other).is_none())
+        candidates.iter().any(|other| rules.violated_by_pair(&own, other).is_none())
     };
     let alone: Vec<usize> = (0..roster.len())
         .filter(|at| may_run(judged[*at].0) && !has_source(&roster[*at]))
         .collect();
     let is_any_better = (0..roster.len()).any(|at| may_run(judged[at].0) && !alone.contains(&at));
     for at in alone {
-        let keeps = circumstances.running == Some(&roster[at].id) && !is_any_better;
+        let keeps = context.running == Some(&roster[at].id) && !is_any_better;
         if !keeps {
             let text: Vec<&str> = rules.both.iter().map(Rule::text).collect();
             judged[at] = (
@@ -289,12 +289,12 @@ fn compile_or_text(constraint: &Constraint) -> Result<Rule, String> {
 
 /// Returns a peer's outcome and its reason. The order of the checks is part of the contract, because only the first failure is
 /// reported.
-fn judge(
+fn evaluate_peer(
     spec: &JobSpec,
     rules: &Rules,
     member: &Member,
     attributes: &Attributes,
-    circumstances: Circumstances<'_>,
+    context: RankContext<'_>,
 ) -> (Outcome, String) {
     match member.state {
         MemberState::Dead => return (Outcome::Dead, "peer is dead".into()),
@@ -313,18 +313,18 @@ fn judge(
         );
         return (Outcome::Excluded, rule);
     }
-    if let Some(rule) = first_broken(&rules.own, attributes) {
+    if let Some(rule) = first_violation(&rules.own, attributes) {
         return (Outcome::Excluded, rule);
     }
-    if let Some(other) = circumstances.other.filter(|_| !rules.both.is_empty())
-        && let Some(rule) = rules.broken_beside(attributes, &other.attributes())
+    if let Some(other) = context.other.filter(|_| !rules.both.is_empty())
+        && let Some(rule) = rules.violated_by_pair(attributes, &other.attributes())
     {
         return (
             Outcome::Excluded,
             format!("{}: the other task is on {}", rule.text(), other.name),
         );
     }
-    if member.tasks.total() >= member.capacity && circumstances.running != Some(&member.id) {
+    if member.tasks.total() >= member.capacity && context.running != Some(&member.id) {
         return (
             Outcome::Full,
             format!(
@@ -334,15 +334,15 @@ fn judge(
             ),
         );
     }
-    if circumstances.avoid.contains(&member.id) {
+    if context.avoid.contains(&member.id) {
         return (Outcome::Avoided, "task failed here recently".into());
     }
     (Outcome::Eligible, String::new())
 }
 
-fn first_broken(rules: &[Result<Rule, String>], attributes: &Attributes) -> Option<String> {
+fn first_violation(rules: &[Result<Rule, String>], attributes: &Attributes) -> Option<String> {
     rules.iter().find_map(|rule| match rule {
-        Ok(rule) if rule.holds(attributes) => None,
+        Ok(rule) if rule.matches(attributes) => None,
         Ok(rule) => Some(rule.text().to_owned()),
         Err(text) => Some(text.clone()),
     })

@@ -102,7 +102,7 @@ fn rules(ranking: &Ranking) -> Vec<(&str, Outcome, &str)> {
 }
 
 #[test]
-fn the_first_failing_rule_is_reported_for_each_peer() {
+fn first_failing_rule_is_reported_for_each_peer() {
     let mut roster = vec![
         member("ok", "beijing"),
         member("dead", "beijing"),
@@ -132,23 +132,23 @@ fn the_first_failing_rule_is_reported_for_each_peer() {
 }
 
 #[test]
-fn nobody_is_explained_by_the_first_rule_of_each_peer() {
+fn unplaced_reason_lists_rule_for_each_peer() {
     let mut roster = vec![member("a", "beijing"), member("b", "beijing"), member("c", "shanghai")];
     roster[2].state = MemberState::Dead;
     assert_eq!(
-        rank(&spec("orders"), Task::Source, &roster).why_nobody(Task::Source),
+        rank(&spec("orders"), Task::Source, &roster).unplaced_reason(Task::Source),
         "no peer is eligible to run the source task: a excluded (${node.datacenter} = shanghai), \
          b excluded (${node.datacenter} = shanghai), c dead (peer is dead)"
     );
     let crowd: Vec<Member> = (0..30).map(|n| member(&format!("p{n}"), "beijing")).collect();
-    let told = rank(&spec("orders"), Task::Source, &crowd).why_nobody(Task::Source);
+    let told = rank(&spec("orders"), Task::Source, &crowd).unplaced_reason(Task::Source);
     assert!(told.ends_with(", and 10 more"), "{told}");
-    let nobody = Ranking::default().why_nobody(Task::Sink);
+    let nobody = Ranking::default().unplaced_reason(Task::Sink);
     assert_eq!(nobody, "no peer is eligible to run the sink task: no peers are known");
 }
 
 #[test]
-fn a_constraint_binds_its_own_task_only() {
+fn constraint_applies_only_to_its_task() {
     let roster = [member("sh", "shanghai"), member("bj", "beijing")];
     let names = |task| {
         rank(&spec("orders"), task, &roster)
@@ -162,7 +162,7 @@ fn a_constraint_binds_its_own_task_only() {
 }
 
 #[test]
-fn the_order_of_the_roster_does_not_matter() {
+fn order_of_the_roster_does_not_matter() {
     let mut roster: Vec<Member> = (0..9).map(|n| member(&format!("p{n}"), "beijing")).collect();
     let one = rank(&spec("orders"), Task::Sink, &roster).eligible;
     roster.reverse();
@@ -170,7 +170,7 @@ fn the_order_of_the_roster_does_not_matter() {
 }
 
 #[test]
-fn a_peer_that_goes_moves_only_its_own_tasks() {
+fn departing_peer_moves_only_its_tasks() {
     let all: Vec<Member> = (0..5).map(|n| member(&format!("p{n}"), "beijing")).collect();
     for job in 0..200 {
         let spec = spec(&format!("job{job}"));
@@ -193,7 +193,7 @@ fn tasks_spread_by_capacity() {
 }
 
 #[test]
-fn what_failed_lately_comes_last_but_stays_possible() {
+fn recently_failed_peer_ranks_last() {
     let roster: Vec<Member> = (0..3).map(|n| member(&format!("p{n}"), "beijing")).collect();
     let best = rank(&spec("orders"), Task::Sink, &roster).eligible[0].0.clone();
     let avoid = [best.clone()];
@@ -201,26 +201,26 @@ fn what_failed_lately_comes_last_but_stays_possible() {
         &spec("orders"),
         Task::Sink,
         &roster,
-        Circumstances {
+        RankContext {
             avoid: &avoid,
-            ..Circumstances::default()
+            ..RankContext::default()
         },
     );
     assert_eq!(ranking.rank_of(&best), Some(2));
 }
 
 #[test]
-fn the_peer_that_runs_a_task_is_not_pushed_out_by_its_own_capacity() {
+fn full_peer_keeps_its_running_task() {
     let mut full = member("bj", "beijing");
     full.tasks = TaskCounts { source: 0, sink: 8 };
     let running = full.id.clone();
-    let circumstances = Circumstances {
+    let context = RankContext {
         avoid: &[],
         running: Some(&running),
         other: None,
     };
     assert_eq!(
-        rank_with(&spec("orders"), Task::Sink, &[full.clone()], circumstances).rank_of(&running),
+        rank_with(&spec("orders"), Task::Sink, &[full.clone()], context).rank_of(&running),
         Some(0)
     );
     assert_eq!(rank(&spec("orders"), Task::Sink, &[full]).rank_of(&running), None);
@@ -259,11 +259,11 @@ fn apart(rule: Constraint) -> JobSpec {
 }
 
 #[test]
-fn the_source_keeps_off_the_peer_of_the_sink() {
+fn distinct_hosts_separates_source_and_sink() {
     let roster = [member("a", "beijing"), member("b", "beijing")];
-    let beside = |other| Circumstances {
+    let beside = |other| RankContext {
         other,
-        ..Circumstances::default()
+        ..RankContext::default()
     };
     let spec = apart(distinct("distinct_hosts", ""));
     let ranking = rank_with(&spec, Task::Source, &roster, beside(Some(&roster[0])));
@@ -276,7 +276,7 @@ fn the_source_keeps_off_the_peer_of_the_sink() {
 }
 
 #[test]
-fn tasks_keep_to_different_values_and_a_peer_without_one_has_no_part() {
+fn distinct_property_requires_different_values() {
     let mut roster = [
         member("a", "beijing"),
         member("b", "beijing"),
@@ -289,9 +289,9 @@ fn tasks_keep_to_different_values_and_a_peer_without_one_has_no_part() {
     // The constraint applies to both tasks even if only the sink declares it.
     let mut spec = apart(distinct("distinct_property", "${meta.rack}"));
     std::mem::swap(&mut spec.constraints, &mut spec.sink.constraints);
-    let other = Circumstances {
+    let other = RankContext {
         other: Some(&roster[0]),
-        ..Circumstances::default()
+        ..RankContext::default()
     };
     let source = rank_with(&spec, Task::Source, &roster, other);
     let beside = "${meta.rack} distinct_property: the other task is on a";
@@ -312,7 +312,7 @@ fn tasks_keep_to_different_values_and_a_peer_without_one_has_no_part() {
 }
 
 #[test]
-fn the_sink_goes_where_a_source_is_left() {
+fn sink_placement_leaves_peer_for_source() {
     let roster = [member("sh", "shanghai"), member("bj", "beijing")];
     let mut spec = apart(distinct("distinct_hosts", ""));
     spec.source.constraints = vec![constraint("${node.datacenter}", "shanghai")];
@@ -338,15 +338,15 @@ fn the_sink_goes_where_a_source_is_left() {
 }
 
 #[test]
-fn a_sink_without_a_source_gives_way_only_to_one_that_can_have_both() {
+fn sink_is_excluded_only_if_valid_pair_exists() {
     let mut roster = [member("a", "shanghai"), member("b", "shanghai"), member("c", "beijing")];
     let mut spec = apart(distinct("distinct_hosts", ""));
     spec.source.constraints = vec![constraint("${node.datacenter}", "shanghai")];
     roster[1].state = MemberState::Dead;
     let running = roster[0].id.clone();
-    let now = Circumstances {
+    let now = RankContext {
         running: Some(&running),
-        ..Circumstances::default()
+        ..RankContext::default()
     };
     assert_eq!(
         rank_with(&spec, Task::Sink, &roster[..2], now).rank_of(&running),
@@ -358,7 +358,7 @@ fn a_sink_without_a_source_gives_way_only_to_one_that_can_have_both() {
 }
 
 #[test]
-fn the_first_word_about_hosts_decides() {
+fn first_distinct_hosts_rule_wins() {
     let roster = [member("a", "beijing")];
     let off = Constraint {
         value: "false".into(),
@@ -370,7 +370,7 @@ fn the_first_word_about_hosts_decides() {
 }
 
 #[test]
-fn tickets_are_the_published_numbers() {
+fn tickets_match_splitmix64_vectors() {
     let drawn: Vec<u64> = (1..=3).map(|n| ticket(1_234_567, n)).collect();
     assert_eq!(
         drawn,

@@ -2,7 +2,7 @@
 //!
 //! A database is probed only if a running job uses it and has a constraint on it. The probe logs in with that job's account.
 //! `actors::placement::reach` keeps this state and opens the sessions. At most `DATABASES_MAX` databases are tracked, with
-//! `TRIES_MAX` concurrent probes.
+//! `ATTEMPTS_MAX` concurrent probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,18 +22,18 @@ const AGAIN: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Timeout of one probe.
-pub(crate) const TRY_MAX: Duration = Duration::from_secs(5);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of databases that are probed and published, taken in address order. Their addresses must fit in one gossip
 /// value (8 KiB).
 pub(crate) const DATABASES_MAX: usize = 30;
 /// Maximum length of a probed address: a host name of 253 bytes and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
-pub(crate) const TRIES_MAX: usize = 4;
+pub(crate) const ATTEMPTS_MAX: usize = 4;
 
 // All addresses, with quotes and commas, must fit in one gossip value. A reachable database must be probed again before its
 // result expires, even if all other probes time out.
 const _: () = assert!(DATABASES_MAX * (ADDRESS_BYTES_MAX + 3) + 2 <= 8 * 1024);
-const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / TRIES_MAX + 2) as u64 * TRY_MAX.as_secs() < RECENT.as_secs());
+const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / ATTEMPTS_MAX + 2) as u64 * PROBE_TIMEOUT.as_secs() < RECENT.as_secs());
 
 /// Everything that is needed to log in to a source or a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(crate) enum ServerLogin {
 }
 
 impl ServerLogin {
-    pub(crate) fn of_sink(sink: &SinkSpec) -> Self {
+    pub(crate) fn from_sink(sink: &SinkSpec) -> Self {
         match sink {
             SinkSpec::Mysql(sink) => Self::Mysql(sink.endpoint.clone()),
             SinkSpec::Kafka(sink) => Self::Kafka(sink.clone()),
@@ -60,7 +60,7 @@ impl ServerLogin {
 }
 
 /// Returns the addresses that a job's constraints and preferences refer to.
-pub(crate) fn named(spec: &JobSpec) -> BTreeSet<&str> {
+pub(crate) fn referenced_addresses(spec: &JobSpec) -> BTreeSet<&str> {
     let wishes = [&spec.preferences, &spec.source.preferences, &spec.sink.preferences];
     let constraints = [&spec.constraints, &spec.source.constraints, &spec.sink.constraints];
     let affinities = wishes.iter().flat_map(|wishes| &wishes.affinities);
@@ -78,10 +78,10 @@ pub(crate) fn named(spec: &JobSpec) -> BTreeSet<&str> {
 
 /// Returns the address and login of each of the job's databases that its placement rules refer to.
 pub(crate) fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
-    let named = named(spec);
+    let named = referenced_addresses(spec);
     let own = [
         ServerLogin::Mysql(spec.source.endpoint.clone()),
-        ServerLogin::of_sink(&spec.sink),
+        ServerLogin::from_sink(&spec.sink),
     ]
     .map(|login| (address(login.endpoint()), login));
     own.into_iter()
@@ -91,16 +91,18 @@ pub(crate) fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
 
 /// Returns the addresses that a job's placement rules may refer to. A source with standbys is excluded, because the job must
 /// survive the loss of any one server.
-pub(crate) fn own(spec: &JobSpec) -> Vec<String> {
+pub(crate) fn job_addresses(spec: &JobSpec) -> Vec<String> {
     let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
     source.into_iter().chain([spec.sink.endpoint()]).map(address).collect()
 }
 
 /// Returns an address that appears in a job's placement rules but is not one of the job's databases. No peer would ever probe
 /// such an address.
-pub(crate) fn foreign(spec: &JobSpec) -> Option<&str> {
-    let own = own(spec);
-    named(spec).into_iter().find(|named| !own.iter().any(|own| own == named))
+pub(crate) fn unknown_address(spec: &JobSpec) -> Option<&str> {
+    let own = job_addresses(spec);
+    referenced_addresses(spec)
+        .into_iter()
+        .find(|named| !own.iter().any(|own| own == named))
 }
 
 /// The probe state of one database, which alternates between waiting and being probed.
@@ -122,12 +124,12 @@ pub(crate) struct ReachTable {
 
 impl ReachTable {
     /// Abandons the probes in progress, whose results will never arrive.
-    pub(crate) fn abandon_tries(&mut self) {
+    pub(crate) fn cancel_probes(&mut self) {
         self.entries.values_mut().for_each(|entry| entry.is_busy = false);
     }
 
     /// Sets the databases to probe, and drops all others. New databases are due immediately.
-    pub(crate) fn want(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
+    pub(crate) fn set_targets(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
         let mut accounts: BTreeMap<String, Vec<ServerLogin>> = BTreeMap::new();
         for (address, database) in wanted {
             let known = accounts.entry(address).or_default();
@@ -148,15 +150,15 @@ impl ReachTable {
 
     /// Marks a database as reachable because it was reachable before this peer restarted. The next probe confirms or corrects
     /// this.
-    pub(crate) fn presume(&mut self, address: &str, now: Duration) {
+    pub(crate) fn assume_reachable(&mut self, address: &str, now: Duration) {
         if let Some(entry) = self.entries.get_mut(address) {
             entry.reached_at = Some(now);
         }
     }
 
-    /// Returns the most overdue database to probe; `None` if none is due or `TRIES_MAX` probes are running.
+    /// Returns the most overdue database to probe; `None` if none is due or `ATTEMPTS_MAX` probes are running.
     pub(crate) fn next(&mut self, now: Duration) -> Option<(String, ServerLogin)> {
-        if self.entries.values().filter(|entry| entry.is_busy).count() >= TRIES_MAX {
+        if self.entries.values().filter(|entry| entry.is_busy).count() >= ATTEMPTS_MAX {
             return None;
         }
         let due = self
@@ -171,7 +173,7 @@ impl ReachTable {
     }
 
     /// Records the result of a probe. `is_open` is true if the probe opened a session.
-    pub(crate) fn tried(&mut self, address: &str, is_open: bool, now: Duration) {
+    pub(crate) fn record_probe(&mut self, address: &str, is_open: bool, now: Duration) {
         let Some(entry) = self.entries.get_mut(address) else { return };
         entry.is_busy = false;
         if is_open {
@@ -183,7 +185,7 @@ impl ReachTable {
     }
 
     /// The databases to which a session was opened recently.
-    pub(crate) fn reached(&self, now: Duration) -> BTreeSet<String> {
+    pub(crate) fn reachable(&self, now: Duration) -> BTreeSet<String> {
         let is_recent = |entry: &Entry| entry.reached_at.is_some_and(|at| now.saturating_sub(at) < RECENT);
         let recent = self.entries.iter().filter(|(_, entry)| is_recent(entry));
         recent.map(|(address, _)| address.clone()).collect()
@@ -206,7 +208,7 @@ mod tests {
 
     fn wanting(hosts: &[&str]) -> ReachTable {
         let mut reach = ReachTable::default();
-        reach.want(
+        reach.set_targets(
             hosts
                 .iter()
                 .map(|host| (format!("{host}:3306"), ServerLogin::Mysql(database(host, "u")))),
@@ -215,30 +217,30 @@ mod tests {
     }
 
     fn published_at(reach: &ReachTable, now: Duration) -> Vec<String> {
-        reach.reached(now).into_iter().collect()
+        reach.reachable(now).into_iter().collect()
     }
 
     #[test]
-    fn a_session_is_reported_until_it_is_old_though_later_tries_fail() {
+    fn successful_probe_counts_until_it_expires() {
         let mut reach = wanting(&["a"]);
         assert_eq!(reach.next(SECOND).map(|(address, _)| address), Some("a:3306".into()));
         assert_eq!(reach.next(SECOND), None, "it is being tried");
         assert!(published_at(&reach, SECOND).is_empty());
-        reach.tried("a:3306", true, SECOND);
+        reach.record_probe("a:3306", true, SECOND);
         assert_eq!(reach.next(SECOND * 30), None);
         assert!(reach.next(SECOND * 31).is_some());
-        reach.tried("a:3306", false, SECOND * 31);
+        reach.record_probe("a:3306", false, SECOND * 31);
         assert_eq!(published_at(&reach, SECOND * 120), ["a:3306"]);
         assert!(published_at(&reach, SECOND * 121).is_empty());
     }
 
     #[test]
-    fn a_database_that_is_not_reached_is_tried_ever_more_rarely_and_at_least_twice_a_minute() {
+    fn failed_probes_back_off_to_thirty_seconds() {
         let mut reach = wanting(&["a"]);
         let mut tries = Vec::new();
         for second in 0..150 {
             if reach.next(SECOND * second).is_some() {
-                reach.tried("a:3306", false, SECOND * second);
+                reach.record_probe("a:3306", false, SECOND * second);
                 tries.push(second);
             }
         }
@@ -246,32 +248,32 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_tried_at_once_and_reported_than_the_bounds_say() {
+    fn probes_and_results_are_bounded() {
         let hosts: Vec<String> = (0..100).map(|n| format!("h{n:03}")).collect();
         let mut reach = wanting(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
         let busy: Vec<String> = std::iter::from_fn(|| reach.next(SECOND).map(|(address, _)| address)).collect();
-        assert_eq!(busy.len(), TRIES_MAX);
+        assert_eq!(busy.len(), ATTEMPTS_MAX);
         for _ in 0..100 {
             let done: Vec<String> = reach.entries.keys().cloned().collect();
-            done.iter().for_each(|address| reach.tried(address, true, SECOND));
+            done.iter().for_each(|address| reach.record_probe(address, true, SECOND));
         }
         assert_eq!(published_at(&reach, SECOND).len(), DATABASES_MAX);
     }
 
     #[test]
-    fn a_database_that_no_job_asks_about_any_more_is_forgotten() {
+    fn unused_database_is_dropped() {
         let mut reach = wanting(&["a"]);
-        reach.presume("a:3306", SECOND);
-        reach.presume("b:3306", SECOND);
+        reach.assume_reachable("a:3306", SECOND);
+        reach.assume_reachable("b:3306", SECOND);
         assert_eq!(published_at(&reach, SECOND), ["a:3306"]);
-        reach.want([]);
+        reach.set_targets([]);
         assert!(published_at(&reach, SECOND).is_empty());
     }
 
     #[test]
-    fn each_account_of_a_database_has_its_turn() {
+    fn probes_rotate_through_accounts() {
         let mut reach = ReachTable::default();
-        reach.want(["u", "v", "u"].map(|user| ("a:3306".to_owned(), ServerLogin::Mysql(database("a", user)))));
+        reach.set_targets(["u", "v", "u"].map(|user| ("a:3306".to_owned(), ServerLogin::Mysql(database("a", user)))));
         let mut users = Vec::new();
         for second in [0, 10, 30] {
             users.extend(
@@ -279,13 +281,13 @@ mod tests {
                     .next(SECOND * second)
                     .map(|(_, account)| account.endpoint().user.clone()),
             );
-            reach.tried("a:3306", false, SECOND * second);
+            reach.record_probe("a:3306", false, SECOND * second);
         }
         assert_eq!(users, ["u", "v", "u"]);
     }
 
     #[test]
-    fn a_job_asks_about_the_databases_it_uses_by_their_address() {
+    fn lists_referenced_databases_by_address() {
         let mut spec = spec("orders");
         spec.source.endpoint = database("::1", "u");
         *spec.sink.endpoint_mut() = database("t", "u");
@@ -298,8 +300,11 @@ mod tests {
         spec.constraints.push(test("[::1]:3306"));
         spec.sink.constraints.push(test("t:3306"));
         let found: Vec<String> = databases(&spec).into_iter().map(|(address, _)| address).collect();
-        assert_eq!((found, foreign(&spec)), (vec!["[::1]:3306".into(), "t:3306".into()], None));
+        assert_eq!(
+            (found, unknown_address(&spec)),
+            (vec!["[::1]:3306".into(), "t:3306".into()], None)
+        );
         spec.sink.constraints.push(test("t:3307"));
-        assert_eq!(foreign(&spec), Some("t:3307"));
+        assert_eq!(unknown_address(&spec), Some("t:3307"));
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::NodeId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, find, name_of};
-use crate::core::placement::ranking::{Circumstances, Outcome, Ranking, rank_with};
+use crate::core::placement::ranking::{Outcome, RankContext, Ranking, rank_with};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerdictTotals {
@@ -23,7 +23,7 @@ pub struct VerdictTotals {
 }
 
 impl VerdictTotals {
-    pub fn of(ranking: &Ranking) -> Self {
+    pub fn new(ranking: &Ranking) -> Self {
         let mut totals = Self::default();
         for verdict in &ranking.verdicts {
             let count = match verdict.verdict {
@@ -40,27 +40,27 @@ impl VerdictTotals {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct JobRankings {
     /// The ranking for the sink, which is placed first.
     pub sink: Ranking,
     /// The ranking for the source, given the sink's peer.
     pub source: Ranking,
 }
 
-impl Placed {
+impl JobRankings {
     /// Ranks both tasks; `owner` and `source` are the peers that run them now.
-    pub fn of(spec: &JobSpec, roster: &[Member], owner: Option<&NodeId>, source: Option<&NodeId>) -> Self {
-        let now = Circumstances {
+    pub fn new(spec: &JobSpec, roster: &[Member], owner: Option<&NodeId>, source: Option<&NodeId>) -> Self {
+        let now = RankContext {
             running: owner,
-            ..Circumstances::default()
+            ..RankContext::default()
         };
         let sink = rank_with(spec, Task::Sink, roster, now);
         let stays = owner.filter(|owner| sink.rank_of(owner).is_some());
         let beside = stays.or_else(|| sink.eligible.first().map(|(id, _)| id));
-        let now = Circumstances {
+        let now = RankContext {
             running: source,
             other: beside.and_then(|id| find(roster, id)),
-            ..Circumstances::default()
+            ..RankContext::default()
         };
         let source = rank_with(spec, Task::Source, roster, now);
         Self { sink, source }
@@ -68,10 +68,10 @@ impl Placed {
 }
 
 /// Explains which peer runs the task, or would run it, and why.
-pub(crate) fn why(ranking: &Ranking, task: Task, roster: &[Member], running: Option<&NodeId>) -> String {
+pub(crate) fn explain_choice(ranking: &Ranking, task: Task, roster: &[Member], running: Option<&NodeId>) -> String {
     let best = ranking.eligible.first().map(|(id, _)| name_of(roster, id));
     let Some(best) = best else {
-        return ranking.why_nobody(task);
+        return ranking.unplaced_reason(task);
     };
     let Some(running) = running else {
         return match ranking.eligible.len() {
@@ -105,7 +105,7 @@ mod tests {
         roster[2].is_draining = true;
         roster[3].datacenter = "beijing".into();
         roster[4].tasks.sink = 8;
-        let totals = VerdictTotals::of(&rank(&spec("orders"), Task::Source, &roster));
+        let totals = VerdictTotals::new(&rank(&spec("orders"), Task::Source, &roster));
         let expected = VerdictTotals {
             eligible: 2,
             excluded: 1,
@@ -117,11 +117,11 @@ mod tests {
     }
 
     #[test]
-    fn the_words_say_why_the_running_peer_stays_or_goes() {
+    fn explains_why_task_stays_or_moves() {
         let mut roster = vec![member("a", "shanghai"), member("b", "shanghai"), member("c", "shanghai")];
         let ranking = rank(&spec("orders"), Task::Source, &roster);
         let of = |at: usize| &ranking.eligible[at].0;
-        let words = |running| why(&ranking, Task::Source, &roster, running);
+        let words = |running| explain_choice(&ranking, Task::Source, &roster, running);
         assert_eq!(words(None), "highest ranked of 3 eligible peers");
         assert_eq!(words(Some(of(0))), "running here (highest ranked)");
         assert!(words(Some(of(1))).ends_with(": a running task is not moved to a higher-ranked peer"));
@@ -132,18 +132,18 @@ mod tests {
             .expect("ranked")
             .is_draining = true;
         let ranking = rank(&spec("orders"), Task::Source, &roster);
-        let explained = why(&ranking, Task::Source, &roster, Some(&best));
+        let explained = explain_choice(&ranking, Task::Source, &roster, Some(&best));
         assert!(
             explained.contains("no longer eligible (peer is draining): moving to"),
             "{explained}"
         );
-        assert!(why(&Ranking::default(), Task::Sink, &[], None).contains("no peer is eligible to run the sink task"));
+        assert!(explain_choice(&Ranking::default(), Task::Sink, &[], None).contains("no peer is eligible to run the sink task"));
     }
 
     #[test]
-    fn the_source_is_ranked_beside_the_peer_that_would_get_the_sink() {
+    fn source_ranking_assumes_best_sink_peer() {
         let roster = vec![member("sh-1", "shanghai"), member("bj-1", "beijing")];
-        let placed = Placed::of(&spec("orders"), &roster, None, None);
+        let placed = JobRankings::new(&spec("orders"), &roster, None, None);
         assert_eq!(placed.source.eligible.len(), 1);
         assert_eq!(placed.source.rank_of(&roster[0].id), Some(0));
     }

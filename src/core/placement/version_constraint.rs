@@ -63,7 +63,7 @@ impl VersionRule {
     }
 
     /// True when `text` is a version that satisfies every term.
-    pub(crate) fn holds(&self, text: &str) -> bool {
+    pub(crate) fn matches(&self, text: &str) -> bool {
         let Some(version) = Version::parse(text.trim(), false) else {
             return false;
         };
@@ -77,7 +77,7 @@ impl VersionRule {
             Term::Differ => return order.is_ne(),
             _ => {}
         }
-        if self.dialect == Dialect::Version && !version.may_stand_beside(asked) {
+        if self.dialect == Dialect::Version && !version.allows_pre_release(asked) {
             return false;
         }
         match term {
@@ -85,7 +85,7 @@ impl VersionRule {
             Term::Less => order.is_lt(),
             Term::AtLeast => order.is_ge(),
             Term::AtMost => order.is_le(),
-            Term::Near => order.is_ge() && version.is_near(asked),
+            Term::Near => order.is_ge() && version.is_compatible(asked),
             Term::Equal | Term::Differ => unreachable!("decided above"),
         }
     }
@@ -156,7 +156,7 @@ impl Version {
 
     /// Applies the pre-release rule of the `version` operator: a pre-release matches only if `asked` is a pre-release of the same
     /// base version.
-    fn may_stand_beside(&self, asked: &Self) -> bool {
+    fn allows_pre_release(&self, asked: &Self) -> bool {
         match (self.pre_release.is_empty(), asked.pre_release.is_empty()) {
             (true, _) => true,
             (false, true) => false,
@@ -164,7 +164,7 @@ impl Version {
         }
     }
 
-    fn is_near(&self, asked: &Self) -> bool {
+    fn is_compatible(&self, asked: &Self) -> bool {
         let pinned = asked.segments.len() - 1;
         let is_pinned = (0..pinned).all(|at| self.segment(at) == asked.segment(at));
         is_pinned && (asked.pre_release.is_empty() || !self.pre_release.is_empty())
@@ -251,33 +251,33 @@ mod tests {
     ];
 
     #[test]
-    fn the_truth_table_of_versions_holds_with_its_edges() {
+    fn version_rules_match_truth_table() {
         for (left, right, version, semver) in TRUTH {
             for (dialect, expected) in [(Dialect::Version, version), (Dialect::Semver, semver)] {
-                let held = VersionRule::parse(right, dialect).ok().map(|rule| rule.holds(left));
+                let held = VersionRule::parse(right, dialect).ok().map(|rule| rule.matches(left));
                 assert_eq!(held, *expected, "{left} {dialect:?} {right}");
             }
         }
     }
 
     #[test]
-    fn the_term_without_sense_is_named() {
+    fn error_names_invalid_term() {
         assert_eq!(VersionRule::parse(">= 1, oops", Dialect::Version), Err("oops".into()));
     }
 
     proptest::proptest! {
         #[test]
-        fn less_equal_and_greater_exclude_each_other(one in "[0-9]{1,3}(\\.[0-9]{1,3}){0,3}", two in "v?[0-9]{1,3}(\\.[0-9]{1,3}){0,3}") {
-            let asks = |term: &str| VersionRule::parse(&format!("{term}{two}"), Dialect::Version).expect("reads").holds(&one);
+        fn comparisons_are_mutually_exclusive(one in "[0-9]{1,3}(\\.[0-9]{1,3}){0,3}", two in "v?[0-9]{1,3}(\\.[0-9]{1,3}){0,3}") {
+            let asks = |term: &str| VersionRule::parse(&format!("{term}{two}"), Dialect::Version).expect("reads").matches(&one);
             let count = ["<", "=", ">"].into_iter().filter(|term| asks(term)).count();
             proptest::prop_assert_eq!(count, 1);
             proptest::prop_assert_eq!(asks(">="), !asks("<"));
         }
 
         #[test]
-        fn no_text_makes_it_panic(left in "[v0-9.a~+,>=< -]{0,20}", right in "[v0-9.a~+,>=< -]{0,20}") {
+        fn arbitrary_text_never_panics(left in "[v0-9.a~+,>=< -]{0,20}", right in "[v0-9.a~+,>=< -]{0,20}") {
             for dialect in [Dialect::Version, Dialect::Semver] {
-                let _ = VersionRule::parse(&right, dialect).map(|rule| rule.holds(&left));
+                let _ = VersionRule::parse(&right, dialect).map(|rule| rule.matches(&left));
             }
         }
     }

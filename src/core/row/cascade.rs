@@ -17,14 +17,14 @@ use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
 
 /// The cascade relationships among the tables of a job.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Family {
+pub(crate) struct CascadeGraph {
     /// The direct and indirect children of each parent. A table may be among its own children.
     children: BTreeMap<SchemaId, BTreeSet<SchemaId>>,
 }
 
-impl Family {
+impl CascadeGraph {
     /// Returns the relationships among these tables, which are numbered by their index.
-    pub(crate) fn of(tables: &[TableSchema]) -> Self {
+    pub(crate) fn new(tables: &[TableSchema]) -> Self {
         let id = |at: usize| SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"));
         let mut children: BTreeMap<SchemaId, BTreeSet<SchemaId>> = BTreeMap::new();
         let places: HashMap<&TableName, usize> = tables.iter().enumerate().map(|(at, table)| (&table.name, at)).collect();
@@ -63,13 +63,13 @@ impl Family {
     }
 
     /// Whether the table is in no cascade cycle with other tables. It may still refer to itself.
-    pub(crate) fn is_only_own_cycle(&self, table: SchemaId) -> bool {
+    pub(crate) fn has_no_mutual_cycle(&self, table: SchemaId) -> bool {
         self.children(table)
             .all(|child| child == table || self.children(child).all(|other| other != table))
     }
 
     /// Returns the tables that must be copied before this table: its parents, except those that are also its children.
-    pub(crate) fn before(&self, child: SchemaId) -> impl Iterator<Item = SchemaId> {
+    pub(crate) fn prerequisites(&self, child: SchemaId) -> impl Iterator<Item = SchemaId> {
         let is_child = move |parent: &SchemaId| self.children.get(&child).is_some_and(|children| children.contains(parent));
         let of_child = self.children.iter().filter(move |(_, children)| children.contains(&child));
         of_child
@@ -84,7 +84,7 @@ impl Family {
 const SERVER_STEPS_MAX: usize = 2;
 
 /// What happened to rows of a table: they were deleted, or these columns were updated.
-enum Touched {
+enum RowImpact {
     Gone,
     Changed(Vec<String>),
 }
@@ -99,7 +99,7 @@ struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    fn of(child: &'a TableSchema, key: &'a Cascade) -> Self {
+    fn new(child: &'a TableSchema, key: &'a Cascade) -> Self {
         let mut keys = cascading_keys(&child.create_sql).into_iter();
         let text = keys.find(|(name, _)| *name == key.constraint).map_or("", |(_, text)| text);
         let rule = |event: &str| text.rsplit_once(')').and_then(|(_, rules)| rules.split_once(event));
@@ -113,51 +113,51 @@ impl<'a> Rules<'a> {
     }
 
     /// Returns the effect on the child's rows; `None` if there is none.
-    fn follows(&self, parent: &Touched) -> Option<Touched> {
+    fn child_effect(&self, parent: &RowImpact) -> Option<RowImpact> {
         let is_changing = |rule: &str| rule.starts_with("CASCADE") || rule.starts_with("SET ");
         let is_referenced = |column: &String| self.key.columns.iter().any(|other| other.eq_ignore_ascii_case(column));
         match parent {
-            Touched::Gone if self.on_delete.starts_with("CASCADE") => Some(Touched::Gone),
-            Touched::Gone if is_changing(self.on_delete) => Some(Touched::Changed(self.columns.clone())),
-            Touched::Changed(columns) if is_changing(self.on_update) && columns.iter().any(is_referenced) => {
-                Some(Touched::Changed(self.columns.clone()))
+            RowImpact::Gone if self.on_delete.starts_with("CASCADE") => Some(RowImpact::Gone),
+            RowImpact::Gone if is_changing(self.on_delete) => Some(RowImpact::Changed(self.columns.clone())),
+            RowImpact::Changed(columns) if is_changing(self.on_update) && columns.iter().any(is_referenced) => {
+                Some(RowImpact::Changed(self.columns.clone()))
             }
-            Touched::Gone | Touched::Changed(_) => None,
+            RowImpact::Gone | RowImpact::Changed(_) => None,
         }
     }
 }
 
 /// Returns the first table in which a server with SQL-layer foreign keys would miss rows when it repeats the source's
 /// unlogged cascades. Returns `None` if no rows would be missed.
-pub(crate) fn beyond_the_server(tables: &[TableSchema]) -> Option<&TableSchema> {
+pub(crate) fn find_deep_cascade(tables: &[TableSchema]) -> Option<&TableSchema> {
     let mut children: HashMap<&TableName, Vec<Rules<'_>>> = HashMap::new();
     for table in tables {
         for key in table.cascades.iter().filter(|key| key.is_unlogged) {
-            children.entry(&key.parent).or_default().push(Rules::of(table, key));
+            children.entry(&key.parent).or_default().push(Rules::new(table, key));
         }
     }
     let mut parents = tables.iter().filter(|table| children.contains_key(&table.name));
     parents.find_map(|parent| {
         let all = parent.columns.iter().map(|column| column.name.clone()).collect();
-        let mut begun = [Touched::Gone, Touched::Changed(all)].into_iter();
-        begun.find_map(|touched| unreached(&children, &parent.name, &touched, 0))
+        let mut begun = [RowImpact::Gone, RowImpact::Changed(all)].into_iter();
+        begun.find_map(|touched| find_missed_table(&children, &parent.name, &touched, 0))
     })
 }
 
 /// Searches for a table in which the server would miss rows, starting from one table at the given cascade depth.
-fn unreached<'a>(
+fn find_missed_table<'a>(
     children: &HashMap<&TableName, Vec<Rules<'a>>>,
     parent: &TableName,
-    touched: &Touched,
+    touched: &RowImpact,
     steps: usize,
 ) -> Option<&'a TableSchema> {
     children.get(parent)?.iter().find_map(|rules| {
-        let next = rules.follows(touched)?;
+        let next = rules.child_effect(touched)?;
         let is_too_far = steps == SERVER_STEPS_MAX || (steps > 0 && rules.child.name == *parent);
         if is_too_far {
             return Some(rules.child);
         }
-        unreached(children, &rules.child.name, &next, steps + 1)
+        find_missed_table(children, &rules.child.name, &next, steps + 1)
     })
 }
 
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_come_first_and_those_that_are_each_others_children_do_not_wait() {
+    fn parents_are_copied_first_except_in_cycles() {
         let tables = [
             table("grandchild", &[("child", "c0")]),
             table("child", &[("parent", "c0"), ("outside", "c0")]),
@@ -274,10 +274,10 @@ mod tests {
             table("hen", &[("egg", "c0")]),
             table("egg", &[("hen", "c0"), ("parent", "c0")]),
         ];
-        let family = Family::of(&tables);
+        let family = CascadeGraph::new(&tables);
         let ids = |ids: &mut dyn Iterator<Item = SchemaId>| ids.map(|id| id.0).collect::<Vec<_>>();
         let children = |at| ids(&mut family.children(SchemaId(at)));
-        let before = |at| ids(&mut family.before(SchemaId(at)));
+        let before = |at| ids(&mut family.prerequisites(SchemaId(at)));
         assert_eq!((children(2), children(1), children(0)), (vec![0, 1, 4, 5], vec![0], vec![]));
         assert_eq!((children(3), children(4)), (vec![3], vec![4, 5]));
         assert_eq!((before(0), before(1), before(2)), (vec![1, 2], vec![2], vec![]));
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_that_was_renamed_meanwhile_may_be_any() {
+    fn unknown_referenced_column_matches_any() {
         let parent = table("parent", &[]);
         let of = |column| referenced(&parent, [table("child", &[("parent", column)])].iter());
         assert_eq!(of("C1"), Some([1].into()));
@@ -305,12 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_third_step_and_a_table_that_goes_on_from_itself_are_beyond_a_server() {
+    fn detects_deep_and_recursive_cascades() {
         const GOES: &str = "ON DELETE CASCADE";
         const EMPTIES: &str = "ON DELETE SET NULL";
         let found = |tables: &[(&str, &str, &str)]| {
             let tables = [vec![table("p", &[])], defined(tables)].concat();
-            beyond_the_server(&tables).map(|table| table.name.table.clone())
+            find_deep_cascade(&tables).map(|table| table.name.table.clone())
         };
         assert_eq!(found(&[("c", "p", GOES), ("g", "c", GOES)]), None);
         assert_eq!(

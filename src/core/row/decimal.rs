@@ -16,7 +16,7 @@ const DIGIT_BYTES: [u8; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 /// Returns the text with all digits of the scale, such as `-1.50`.
 pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, ValueError> {
     let Some(whole) = precision.checked_sub(scale) else {
-        return Err(content("a scale within the precision"));
+        return Err(invalid_content("a scale within the precision"));
     };
     let mut bytes = raw.to_vec();
     let Some(first) = bytes.first_mut() else {
@@ -50,7 +50,7 @@ pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, Va
     Ok([sign, before, point, after].concat())
 }
 
-fn content(expected: &'static str) -> ValueError {
+fn invalid_content(expected: &'static str) -> ValueError {
     ValueError::Content { expected }
 }
 
@@ -68,7 +68,7 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
     let value = value.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
     let limit = 10u64.pow(u32::from(group));
     if value >= limit {
-        return Err(content("decimal digits"));
+        return Err(invalid_content("decimal digits"));
     }
     // Adding `limit` prepends a 1, which preserves the leading zeros and is then sliced off. This is much cheaper than
     // `write!` with a width.
@@ -142,20 +142,20 @@ mod tests {
     }
 
     #[test]
-    fn decimals_are_packed_as_the_server_packs_them() {
+    fn packing_matches_server() {
         // The example of MySQL's decimal2bin.
         assert_eq!(packed("1234567890.1234", 14, 4), [0x81, 0x0D, 0xFB, 0x38, 0xD2, 0x04, 0xD2]);
         assert_eq!(packed("-1234567890.1234", 14, 4), [0x7E, 0xF2, 0x04, 0xC7, 0x2D, 0xFB, 0x2D]);
     }
 
     #[test]
-    fn a_decimal_that_does_not_fit_its_column_is_refused() {
+    fn overflowing_decimal_is_rejected() {
         assert!(push(&mut Vec::new(), b"123.4", 3, 1).is_err());
         assert!(push(&mut Vec::new(), b"1x", 3, 0).is_err());
     }
 
     #[test]
-    fn the_least_precision_has_no_leading_zero() {
+    fn minimal_precision_ignores_leading_zero() {
         assert_eq!(precision_of("-0012.50"), Some((4, 2)));
         assert_eq!(precision_of("0.5"), Some((1, 1)));
         assert_eq!(precision_of("0"), Some((1, 0)));
@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_survives_packing(text in "-?(0|[1-9][0-9]{0,34})\\.[0-9]{1,30}") {
+        fn packing_round_trips(text in "-?(0|[1-9][0-9]{0,34})\\.[0-9]{1,30}") {
             let (precision, scale) = precision_of(&text).unwrap();
             let found = to_text(precision, scale, &packed(&text, precision, scale)).unwrap();
             prop_assert!(found == text || found.trim_matches(['-', '0', '.']).is_empty(), "{found} {text}");

@@ -41,13 +41,8 @@ impl PartialRow {
     }
 
     /// Whether the change also assigned columns that the job does not replicate. If so, the replicated columns may be unchanged.
-    pub fn has_more(&self, layout: &RowLayout) -> bool {
+    pub fn has_extra_columns(&self, layout: &RowLayout) -> bool {
         self.has(layout.columns())
-    }
-
-    /// Bytes of row and bitmap.
-    pub fn bytes(&self) -> usize {
-        self.row.0.len() + self.present.len()
     }
 
     /// Copies the image into its own allocation.
@@ -63,7 +58,7 @@ impl PartialRow {
     ///
     /// # Errors
     /// A row does not match the layout.
-    pub fn over(&self, below: &Row, layout: &RowLayout) -> Result<Row, RowError> {
+    pub fn overlay(&self, below: &Row, layout: &RowLayout) -> Result<Row, RowError> {
         let (mut values, mut known) = (Vec::new(), Vec::new());
         layout.split(&below.0, &mut values)?;
         layout.split(&self.row.0, &mut known)?;
@@ -80,9 +75,9 @@ impl PartialRow {
     ///
     /// # Errors
     /// A row does not match the layout.
-    pub fn joined(&self, below: &Self, layout: &RowLayout) -> Result<Self, RowError> {
+    pub fn combine(&self, below: &Self, layout: &RowLayout) -> Result<Self, RowError> {
         Ok(Self {
-            row: self.over(&below.row, layout)?,
+            row: self.overlay(&below.row, layout)?,
             present: bitmap(layout.columns(), |at| self.has(at) || below.has(at)),
         })
     }
@@ -122,22 +117,22 @@ mod tests {
     }
 
     #[test]
-    fn known_columns_replace_those_below_and_a_known_null_too() {
+    fn overlay_replaces_present_columns_including_null() {
         let below = row([Some(&[1]), Some(&[2]), Some(b"x")]);
         let over = image(0b110, [None, None, Some(b"y")]);
-        assert_eq!(over.over(&below, &layout()), Ok(row([Some(&[1]), None, Some(b"y")])));
+        assert_eq!(over.overlay(&below, &layout()), Ok(row([Some(&[1]), None, Some(b"y")])));
     }
 
     #[test]
-    fn two_images_know_what_either_knows_and_the_upper_one_wins() {
+    fn combined_image_prefers_newer_values() {
         let lower = image(0b011, [Some(&[1]), Some(&[2]), None]);
         let upper = image(0b110, [None, Some(&[3]), Some(b"z")]);
-        let joined = upper.joined(&lower, &layout()).unwrap();
+        let joined = upper.combine(&lower, &layout()).unwrap();
         assert_eq!(joined, image(0b111, [Some(&[1]), Some(&[3]), Some(b"z")]));
     }
 
     #[test]
-    fn changes_of_a_document_are_not_taken_for_a_document() {
+    fn json_diff_is_not_treated_as_document() {
         assert_eq!(
             image(0b100, [None, None, Some(&[0xFD, 0])]).has_json_changes(&layout()),
             Ok(true)

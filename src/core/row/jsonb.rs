@@ -60,7 +60,7 @@ pub(crate) fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
     Ok(walker.text)
 }
 
-const fn damaged(expected: &'static str) -> ValueError {
+const fn corrupt(expected: &'static str) -> ValueError {
     ValueError::Content { expected }
 }
 
@@ -79,7 +79,7 @@ impl<'a> Container<'a> {
         let width = if matches!(kind, SMALL_OBJECT | SMALL_ARRAY) { 2 } else { 4 };
         let count = number(bytes, 0, width)?;
         let size = number(bytes, width, width)?;
-        let bytes = bytes.get(..size).ok_or(damaged("a JSON container within its bounds"))?;
+        let bytes = bytes.get(..size).ok_or(corrupt("a JSON container within its bounds"))?;
         Ok(Self {
             bytes,
             width,
@@ -95,14 +95,14 @@ impl<'a> Container<'a> {
         offset
             .checked_add(length)
             .and_then(|end| self.bytes.get(offset..end))
-            .ok_or(damaged("a JSON key within its object"))
+            .ok_or(corrupt("a JSON key within its object"))
     }
 
     /// Returns the type and bytes of an element. Small values are inlined in the entry.
     pub(crate) fn element(&self, at: usize) -> Result<(u8, &'a [u8]), ValueError> {
         let keys = if self.is_object { self.count * (self.width + 2) } else { 0 };
         let entry = 2 * self.width + keys + at * (self.width + 1);
-        let kind = *self.bytes.get(entry).ok_or(damaged("a JSON entry within its container"))?;
+        let kind = *self.bytes.get(entry).ok_or(corrupt("a JSON entry within its container"))?;
         let start = if is_inline(kind, self.width) {
             entry + 1
         } else {
@@ -111,7 +111,7 @@ impl<'a> Container<'a> {
         self.bytes
             .get(start..)
             .map(|value| (kind, value))
-            .ok_or(damaged("a JSON value within its container"))
+            .ok_or(corrupt("a JSON value within its container"))
     }
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn is_inline(kind: u8, width: usize) -> bool {
 fn number(bytes: &[u8], at: usize, width: usize) -> Result<usize, ValueError> {
     let raw = bytes
         .get(at..at + width)
-        .ok_or(damaged("a JSON offset within the document"))?;
+        .ok_or(corrupt("a JSON offset within the document"))?;
     Ok(raw.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
 }
 
@@ -131,21 +131,21 @@ pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], ValueError>
     bytes
         .first_chunk()
         .copied()
-        .ok_or(damaged("a JSON number within the document"))
+        .ok_or(corrupt("a JSON number within the document"))
 }
 
 /// Reads a length (seven bits per byte, least significant first, at most five bytes), followed by that many bytes.
-pub(crate) fn sized(bytes: &[u8]) -> Result<&[u8], ValueError> {
+pub(crate) fn length_prefixed(bytes: &[u8]) -> Result<&[u8], ValueError> {
     let mut length = 0;
     for (at, byte) in bytes.iter().take(5).enumerate() {
         length |= usize::from(byte & 0x7f) << (7 * at);
         if byte & 0x80 == 0 {
             return bytes[at + 1..]
                 .get(..length)
-                .ok_or(damaged("a JSON string within the document"));
+                .ok_or(corrupt("a JSON string within the document"));
         }
     }
-    Err(damaged("the length of a JSON string"))
+    Err(corrupt("the length of a JSON string"))
 }
 
 struct Walker {
@@ -156,7 +156,7 @@ struct Walker {
 impl Walker {
     fn value(&mut self, kind: u8, bytes: &[u8], depth: usize) -> Result<(), ValueError> {
         if self.text.len() > self.limit {
-            return Err(damaged("a JSON document whose parts do not overlap"));
+            return Err(corrupt("a JSON document whose parts do not overlap"));
         }
         match kind {
             SMALL_OBJECT..=LARGE_ARRAY => self.container(Container::open(kind, bytes)?, depth)?,
@@ -164,7 +164,7 @@ impl Walker {
                 Some(0) => "null",
                 Some(1) => "true",
                 Some(2) => "false",
-                _ => return Err(damaged("a JSON literal")),
+                _ => return Err(corrupt("a JSON literal")),
             }),
             INT16 => self.print(i16::from_le_bytes(fixed(bytes)?)),
             UINT16 => self.print(u16::from_le_bytes(fixed(bytes)?)),
@@ -175,13 +175,13 @@ impl Walker {
             DOUBLE => {
                 let double = f64::from_le_bytes(fixed(bytes)?);
                 if !double.is_finite() {
-                    return Err(damaged("a finite JSON number"));
+                    return Err(corrupt("a finite JSON number"));
                 }
                 self.text.push_str(&double_text(double));
             }
-            STRING => self.string(sized(bytes)?)?,
+            STRING => self.string(length_prefixed(bytes)?)?,
             OPAQUE => self.opaque(bytes)?,
-            _ => return Err(damaged("a JSON type")),
+            _ => return Err(corrupt("a JSON type")),
         }
         Ok(())
     }
@@ -192,7 +192,7 @@ impl Walker {
 
     fn container(&mut self, container: Container<'_>, depth: usize) -> Result<(), ValueError> {
         let Some(depth) = depth.checked_sub(1) else {
-            return Err(damaged("JSON nested at most 100 levels deep"));
+            return Err(corrupt("JSON nested at most 100 levels deep"));
         };
         self.text.push(if container.is_object { '{' } else { '[' });
         for at in 0..container.count {
@@ -211,7 +211,7 @@ impl Walker {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<(), ValueError> {
-        let string = std::str::from_utf8(bytes).map_err(|_| damaged("a JSON string in UTF-8"))?;
+        let string = std::str::from_utf8(bytes).map_err(|_| corrupt("a JSON string in UTF-8"))?;
         self.text.push('"');
         for c in string.chars() {
             match c {
@@ -232,8 +232,8 @@ impl Walker {
 
     /// Writes an opaque value, which is a value of a MySQL type that has no JSON equivalent.
     fn opaque(&mut self, bytes: &[u8]) -> Result<(), ValueError> {
-        let (kind, sized_bytes) = bytes.split_first().ok_or(damaged("the type of an opaque JSON value"))?;
-        let value = sized(sized_bytes)?;
+        let (kind, sized_bytes) = bytes.split_first().ok_or(corrupt("the type of an opaque JSON value"))?;
+        let value = length_prefixed(sized_bytes)?;
         match *kind {
             TYPE_DECIMAL => self.text.push_str(&decimal(value)?),
             TYPE_DATE | TYPE_DATETIME | TYPE_TIMESTAMP => {
@@ -273,7 +273,7 @@ impl Walker {
 pub(crate) fn decimal(bytes: &[u8]) -> Result<String, ValueError> {
     match bytes {
         [precision, scale, digits @ ..] => decimal::to_text(*precision, *scale, digits),
-        _ => Err(damaged("a JSON decimal")),
+        _ => Err(corrupt("a JSON decimal")),
     }
 }
 
@@ -312,7 +312,7 @@ pub(crate) mod tests {
     use super::*;
 
     #[test]
-    fn scalars_and_containers_print_as_the_server_prints_them() {
+    fn text_output_matches_server() {
         let text = |bytes: &[u8]| to_text(bytes).unwrap();
         assert_eq!(text(b""), "null");
         assert_eq!(text(&[LITERAL, 1]), "true");
@@ -364,7 +364,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_the_server_wrote_is_what_it_shows() {
+    fn decodes_values_captured_from_server() {
         for (hex, text) in FROM_THE_SERVER {
             let bytes = bytes(hex);
             assert_eq!(&to_text(&bytes).unwrap(), text);
@@ -381,7 +381,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_document_that_contains_itself_is_an_error() {
+    fn cyclic_document_is_rejected() {
         // An array whose one element is the array itself.
         let own: &[u8] = &[SMALL_ARRAY, 2, 0, 10, 0, SMALL_ARRAY, 0, 0, SMALL_ARRAY, 0, 0];
         assert!(to_text(own).is_err());
@@ -389,7 +389,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_text_or_an_error(kind in 0u8..=15, bytes in prop::collection::vec(0u8..40, 0..120), raw in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(kind in 0u8..=15, bytes in prop::collection::vec(0u8..40, 0..120), raw in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = to_text(&[&[kind], &bytes[..]].concat());
             let _ = to_text(&raw);
         }

@@ -1,6 +1,6 @@
 //! Row keys: extracting them from a row, and ordering them as the server does, where that is possible without the server.
 //!
-//! Fed by the merger, the chunk reader and the applier. Strings are not ordered here: only the server knows its collations
+//! Fed by the interleaver, the chunk reader and the applier. Strings are not ordered here: only the server knows its collations
 //! (`mysql::source::chunks::key_oracle`). ENUM, SET, FLOAT and DOUBLE keys are left to the server too.
 
 use std::cmp::Ordering;
@@ -21,7 +21,7 @@ pub enum KeyOrder {
 impl KeyOrder {
     /// Returns how this table's keys can be ordered. Returns `Rust` for a keyless table, which has nothing to order.
     pub fn of(table: &TableSchema) -> Self {
-        if key_kinds(table).all(is_ordered_here) {
+        if key_kinds(table).all(is_locally_ordered) {
             Self::Rust
         } else {
             Self::Server
@@ -35,7 +35,7 @@ fn key_kinds(table: &TableSchema) -> impl Iterator<Item = &ColumnKind> {
 }
 
 /// Whether values of this kind can be ordered without the server.
-pub(crate) fn is_ordered_here(kind: &ColumnKind) -> bool {
+pub(crate) fn is_locally_ordered(kind: &ColumnKind) -> bool {
     use ColumnKind as K;
     match kind {
         K::Int { .. } | K::Decimal { .. } | K::Bit { .. } | K::Year | K::Date => true,
@@ -83,7 +83,7 @@ pub fn compare(table: &TableSchema, left: &Key, right: &Key) -> Ordering {
     different.unwrap_or_else(|| left.0.len().cmp(&right.0.len()))
 }
 
-/// Compares two values. `is_ordered_here` must be true for their kind.
+/// Compares two values. `is_locally_ordered` must be true for their kind.
 pub(crate) fn compare_values(kind: &ColumnKind, left: &[u8], right: &[u8]) -> Ordering {
     match kind {
         ColumnKind::Int { unsigned: false, .. } => signed(left).cmp(&signed(right)),
@@ -117,7 +117,7 @@ mod tests {
     use crate::core::table::schema::Storage;
 
     fn orderable() -> impl Strategy<Value = ColumnKind> {
-        any_kind().prop_filter("ordered by the server", is_ordered_here)
+        any_kind().prop_filter("ordered by the server", is_locally_ordered)
     }
 
     /// Returns a valid encoding of a random value, with temporal fields and decimal digits within their ranges.
@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_order_as_their_values_do(kind in orderable(), a in any::<u64>(), b in any::<u64>()) {
+        fn key_order_matches_value_order(kind in orderable(), a in any::<u64>(), b in any::<u64>()) {
             let table = table_of(vec![kind.clone()], 1);
             let (a, b) = (canonical(&kind, a), canonical(&kind, b));
             let values = (Value::decode(&kind, &a).unwrap(), Value::decode(&kind, &b).unwrap());
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_different_column_decides() {
+    fn first_different_column_decides() {
         let table = table_of(vec![ColumnKind::INT; 2], 2);
         let key = |a: i32, b: i32| Key(vec![a.to_le_bytes().to_vec(), b.to_le_bytes().to_vec()]);
         assert_eq!(compare(&table, &key(-1, 9), &key(0, 1)), Ordering::Less);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_left_to_the_server() {
+    fn string_keys_need_server_ordering() {
         assert_eq!(
             KeyOrder::of(&table_of(vec![ColumnKind::VarChar { bytes_max: 4 }], 1)),
             KeyOrder::Server
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_taken_in_key_order_and_never_null() {
+    fn key_uses_index_order_and_rejects_null() {
         let mut table = table_of(vec![ColumnKind::Year, ColumnKind::Binary { bytes: 4 }], 2);
         table.key.as_mut().unwrap().columns = vec![1, 0];
         let layout = RowLayout::new(&table);

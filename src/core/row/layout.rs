@@ -125,7 +125,12 @@ impl RowLayout {
 
     /// Reads a partial image from the start of `bytes`, and returns its length. The image contains only the columns in
     /// `present`. Clears `values` and adds one entry per column, which is `None` if the column is NULL or absent.
-    pub fn split_some<'a>(&self, bytes: &'a [u8], present: &[u8], values: &mut Vec<Option<&'a [u8]>>) -> Result<usize, RowError> {
+    pub fn split_partial<'a>(
+        &self,
+        bytes: &'a [u8],
+        present: &[u8],
+        values: &mut Vec<Option<&'a [u8]>>,
+    ) -> Result<usize, RowError> {
         values.clear();
         let columns = (0..self.columns.len()).filter(|at| is_set(present, *at)).count();
         let mut at = columns.div_ceil(8);
@@ -152,8 +157,8 @@ impl RowLayout {
         Ok(at)
     }
 
-    /// Appends an image with only the columns in `present`, taken from a whole row. The inverse of `split_some`.
-    pub fn push_some(&self, row: &[u8], present: &[u8], image: &mut Vec<u8>) -> Result<(), RowError> {
+    /// Appends an image with only the columns in `present`, taken from a whole row. The inverse of `split_partial`.
+    pub fn push_partial(&self, row: &[u8], present: &[u8], image: &mut Vec<u8>) -> Result<(), RowError> {
         let bitmap = self.bitmap(row)?;
         let nulls = image.len();
         let columns = (0..self.columns.len()).filter(|at| is_set(present, *at)).count();
@@ -325,7 +330,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn splitting_a_built_row_gives_its_values((table, values) in any_row(), tail in prop::collection::vec(any::<u8>(), 0..9)) {
+        fn build_and_split_round_trip((table, values) in any_row(), tail in prop::collection::vec(any::<u8>(), 0..9)) {
             let layout = RowLayout::new(&table);
             let row = layout.build(&borrowed(&values)).unwrap();
             let mut found = Vec::new();
@@ -337,7 +342,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn damaged_bytes_are_an_error_or_a_row_never_a_panic((table, values) in any_row(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
+        fn corrupt_bytes_never_panic((table, values) in any_row(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
             let layout = RowLayout::new(&table);
             let mut row = layout.build(&borrowed(&values)).unwrap().0.to_vec();
             let at = at.index(row.len());
@@ -351,7 +356,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_value_that_does_not_fit_its_column_is_refused() {
+    fn oversized_value_is_rejected() {
         let layout = RowLayout::new(&table_of(vec![ColumnKind::INT, ColumnKind::VarChar { bytes_max: 10 }], 1));
         assert_eq!(
             layout.build(&[Some(&[1, 2, 3]), None]),
@@ -373,17 +378,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_image_of_some_columns_is_read_as_it_was_written() {
+    fn partial_image_round_trips() {
         let layout = RowLayout::new(&table_of(vec![ColumnKind::VarBinary { bytes_max: 300 }; 10], 1));
         let mut values: Vec<Option<&[u8]>> = vec![Some(b"value"); 10];
         values[3] = None;
         let row = layout.build(&values).unwrap();
         let present = [0b0000_1011, 0b10];
         let mut image = b"front".to_vec();
-        layout.push_some(&row.0, &present, &mut image).unwrap();
+        layout.push_partial(&row.0, &present, &mut image).unwrap();
         image.extend_from_slice(b"behind");
         let (mut known, some) = (Vec::new(), &image[5..]);
-        let length = layout.split_some(some, &present, &mut known).unwrap();
+        let length = layout.split_partial(some, &present, &mut known).unwrap();
         assert_eq!(&some[length..], b"behind");
         values
             .iter_mut()

@@ -21,7 +21,7 @@ impl MinimalImages {
     /// foreign key, and to a keyless table, whose rows are matched by all columns. It also applies to a table with secondary
     /// unique keys, because swapping unique values requires deleting and inserting whole rows. Finally, it applies to a table
     /// with a generated column, which not every server logs.
-    pub fn of(table: &TableSchema) -> Option<Self> {
+    pub fn new(table: &TableSchema) -> Option<Self> {
         let key = table.key.as_ref()?.columns.clone();
         let is_generated = table.columns.iter().any(|column| column.is_generated);
         let is_whole = table.map.is_some() || table.has_secondary_unique || !table.cascades.is_empty() || is_generated;
@@ -35,7 +35,7 @@ impl MinimalImages {
     ///
     /// # Errors
     /// A row does not match the table's layout.
-    pub fn cut(&self, change: Change) -> Result<Change, RowError> {
+    pub fn minimize(&self, change: Change) -> Result<Change, RowError> {
         match &change {
             Change::Delete { table, before } => {
                 let mut values = Vec::with_capacity(self.layout.columns());
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn cut(change: Change) -> Change {
-        MinimalImages::of(&table()).unwrap().cut(change).unwrap()
+        MinimalImages::new(&table()).unwrap().minimize(change).unwrap()
     }
 
     fn update(before: [Option<&[u8]>; 3], after: [Option<&[u8]>; 3]) -> Change {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_keeps_its_key_and_the_columns_that_changed() {
+    fn update_keeps_its_key_and_the_columns_that_changed() {
         let found = cut(update([Some(&[1]), Some(b"old"), Some(&[7])], [Some(&[1]), None, Some(&[7])]));
         let expected = Change::Partial {
             table: TABLE,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_keeps_its_key() {
+    fn delete_keeps_its_key() {
         let before = row([Some(&[1]), Some(b"old"), None]);
         let expected = Change::Partial {
             table: TABLE,
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_key_and_the_changed_columns_do_not_tell_stays_whole() {
+    fn irreducible_change_keeps_full_images() {
         for whole in [
             update([Some(&[1]), None, None], [Some(&[2]), None, None]),
             update([Some(&[1]), None, None], [Some(&[1]), None, None]),
@@ -157,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn tables_whose_rows_are_needed_whole_are_left_alone() {
+    fn tables_needing_full_rows_are_not_minimized() {
         let is_cut = |change: &dyn Fn(&mut TableSchema)| {
             let mut table = table();
             change(&mut table);
-            MinimalImages::of(&table).is_some()
+            MinimalImages::new(&table).is_some()
         };
         assert!(is_cut(&|_| {}));
         assert!(!is_cut(&|table| table.key = None));

@@ -15,18 +15,18 @@ const OPTION: &str = " AUTO_INCREMENT=";
 
 /// Returns the next AUTO_INCREMENT value as `SHOW CREATE TABLE` prints it; `None` if the table has no counter, or never had a
 /// row.
-pub(crate) fn next_number(create_sql: &str) -> Option<u64> {
+pub(crate) fn next_value(create_sql: &str) -> Option<u64> {
     let (_, options) = create_sql.split_at(create_sql.rfind("\n)")?);
-    let (_, number) = before_texts(options).0.split_once(OPTION)?;
+    let (_, number) = split_at_string(options).0.split_once(OPTION)?;
     let digits = number.bytes().take_while(u8::is_ascii_digit).count();
     number[..digits].parse().ok()
 }
 
 /// Returns the definition with a different next AUTO_INCREMENT value.
-pub(crate) fn with_next_number(create_sql: &str, next: u64) -> String {
+pub(crate) fn with_next_value(create_sql: &str, next: u64) -> String {
     let options_at = create_sql.rfind("\n)").map_or(create_sql.len(), |at| at + 2);
     let (columns, options) = create_sql.split_at(options_at);
-    let (options, texts) = before_texts(options);
+    let (options, texts) = split_at_string(options);
     let rest = match options.split_once(OPTION) {
         Some((before, number)) => format!("{before}{}", number.trim_start_matches(|digit: char| digit.is_ascii_digit())),
         None => options.to_owned(),
@@ -35,25 +35,25 @@ pub(crate) fn with_next_number(create_sql: &str, next: u64) -> String {
 }
 
 /// Splits the definition just before its first quoted string, so that text in a comment is not mistaken for an option.
-fn before_texts(definition: &str) -> (&str, &str) {
+fn split_at_string(definition: &str) -> (&str, &str) {
     definition.split_at(definition.find('\'').unwrap_or(definition.len()))
 }
 
 /// Returns the next AUTO_INCREMENT value of `now` if its definition is otherwise identical to `known`, and `None` if it is not.
-pub(crate) fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
-    let next = next_number(&now.create_sql)?;
+pub(crate) fn changed_value(known: &TableSchema, now: &TableSchema) -> Option<u64> {
+    let next = next_value(&now.create_sql)?;
     let aligned = |table: &TableSchema| TableSchema {
-        create_sql: with_next_number(&table.create_sql, 0),
+        create_sql: with_next_value(&table.create_sql, 0),
         ..table.clone()
     };
     (aligned(known) == aligned(now)).then_some(next)
 }
 
 /// Returns the AUTO_INCREMENT column; `None` if there is none.
-pub(crate) fn counted_column(table: &TableSchema) -> Option<usize> {
+pub(crate) fn counter_column(table: &TableSchema) -> Option<usize> {
     let is_counted = |line: &&str| {
         line.starts_with("  `")
-            && before_texts(line)
+            && split_at_string(line)
                 .0
                 .trim_end_matches(',')
                 .split(' ')
@@ -70,7 +70,7 @@ pub(crate) fn counted_column(table: &TableSchema) -> Option<usize> {
 ///
 /// # Errors
 /// The row does not match its layout.
-pub(crate) fn number_of(row: &Row, column: usize, table: &TableSchema, layout: &RowLayout) -> Result<u64, RowError> {
+pub(crate) fn counter_value(row: &Row, column: usize, table: &TableSchema, layout: &RowLayout) -> Result<u64, RowError> {
     let mut values = Vec::new();
     layout.split(&row.0, &mut values)?;
     let value = values[column].map(|raw| Value::decode(&table.columns[column].kind, raw));
@@ -97,31 +97,31 @@ mod tests {
     }
 
     #[test]
-    fn the_next_number_is_read_and_replaced_where_the_server_prints_it() {
+    fn reads_and_replaces_auto_increment_value() {
         let with = table(" ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=utf8mb4");
-        assert_eq!(next_number(&with.create_sql), Some(42));
-        let other = with_next_number(&with.create_sql, 50);
-        assert_eq!(next_number(&other), Some(50));
+        assert_eq!(next_value(&with.create_sql), Some(42));
+        let other = with_next_value(&with.create_sql, 50);
+        assert_eq!(next_value(&other), Some(50));
         assert!(other.contains(") AUTO_INCREMENT=50 ENGINE=InnoDB DEFAULT"), "{other}");
         let moved_to = TableSchema {
             create_sql: other,
             ..with.clone()
         };
-        assert_eq!(moved(&with, &moved_to), Some(50));
+        assert_eq!(changed_value(&with, &moved_to), Some(50));
         let wider = TableSchema {
             has_secondary_unique: true,
             ..moved_to
         };
-        assert_eq!(moved(&with, &wider), None);
+        assert_eq!(changed_value(&with, &wider), None);
     }
 
     #[test]
-    fn the_column_with_the_numbers_is_found_in_the_definition() {
+    fn finds_auto_increment_column() {
         let table = table("");
-        assert_eq!(counted_column(&table), Some(0));
-        assert_eq!(counted_column(&table_with_key()), None);
+        assert_eq!(counter_column(&table), Some(0));
+        assert_eq!(counter_column(&table_with_key()), None);
         let layout = RowLayout::new(&table);
-        assert_eq!(number_of(&row(7, 1), 0, &table, &layout), Ok(7));
-        assert_eq!(number_of(&row(-7, 1), 0, &table, &layout), Ok(0));
+        assert_eq!(counter_value(&row(7, 1), 0, &table, &layout), Ok(7));
+        assert_eq!(counter_value(&row(-7, 1), 0, &table, &layout), Ok(0));
     }
 }

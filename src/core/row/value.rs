@@ -152,13 +152,15 @@ impl<'a> Value<'a> {
                 Self::Bytes(Cow::Borrowed(raw))
             }
             ColumnKind::Json => Self::Json(jsonb::to_text(raw)?),
-            ColumnKind::Enum { .. } => Self::Enum(u16::try_from(little_endian(raw)).map_err(|_| content("an ENUM index"))?),
+            ColumnKind::Enum { .. } => {
+                Self::Enum(u16::try_from(little_endian(raw)).map_err(|_| invalid_content("an ENUM index"))?)
+            }
             ColumnKind::Set { .. } => Self::Set(little_endian(raw)),
         })
     }
 }
 
-fn content(expected: &'static str) -> ValueError {
+fn invalid_content(expected: &'static str) -> ValueError {
     ValueError::Content { expected }
 }
 
@@ -246,7 +248,7 @@ pub(crate) fn packed_time(is_negative: bool, packed: u64, micros: u32) -> TimeVa
 fn date_time(raw: &[u8]) -> Result<DateTimeValue, ValueError> {
     let packed = big_endian(&raw[..5])
         .checked_sub(1 << 39)
-        .ok_or(content("a date and time that is not negative"))?;
+        .ok_or(invalid_content("a date and time that is not negative"))?;
     Ok(packed_date_time(
         packed,
         fraction_micros(big_endian(&raw[5..]), raw.len() - 5),
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn negative_integers_of_three_bytes_keep_their_sign() {
+    fn negative_mediumint_keeps_sign() {
         let medium = |raw: &[u8]| {
             decode(
                 ColumnKind::Int {
@@ -374,7 +376,7 @@ mod tests {
     ];
 
     #[test]
-    fn what_the_server_wrote_is_what_it_shows() {
+    fn decodes_values_captured_from_server() {
         for (kind, hex, text) in FROM_THE_SERVER {
             let found = match decode(kind.clone(), &HEXLOWER.decode(hex.as_bytes()).unwrap()) {
                 Value::Decimal(v) => v,
@@ -405,13 +407,13 @@ mod tests {
     }
 
     #[test]
-    fn the_year_zero_is_not_1900() {
+    fn year_zero_is_not_1900() {
         assert_eq!(decode(ColumnKind::Year, &[0]), Value::Year(0));
         assert_eq!(decode(ColumnKind::Year, &[1]), Value::Year(1901));
     }
 
     #[test]
-    fn decimals_become_text_with_every_digit() {
+    fn decimal_text_keeps_all_digits() {
         // The example from MySQL's source code: 1234567890.1234 and its negative as `DECIMAL(14,4)`.
         let kind = ColumnKind::Decimal { precision: 14, scale: 4 };
         let plus = [0x81, 0x0d, 0xfb, 0x38, 0xd2, 0x04, 0xd2];
@@ -425,14 +427,14 @@ mod tests {
     }
 
     #[test]
-    fn binary_gets_its_zero_bytes_back() {
+    fn binary_is_zero_padded() {
         let value = Value::decode(&ColumnKind::Binary { bytes: 4 }, b"ab").unwrap();
         assert_eq!(value, Value::Bytes(Cow::Borrowed(b"ab\0\0")));
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_value_or_an_error(kind in any_kind(), raw in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(kind in any_kind(), raw in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = Value::decode(&kind, &raw);
             if let Storage::Fixed(length) = kind.storage() {
                 let mut exact = raw;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::scope::selection::{Chosen, Selection, choose_one};
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::selection::{SelectedTable, Selection, choose_one};
+use crate::core::scope::wanted::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 
@@ -64,8 +64,8 @@ impl JobScope {
         &self.selection
     }
 
-    pub fn wanted(&self) -> Wanted {
-        Wanted {
+    pub fn selector(&self) -> TableSelector {
+        TableSelector {
             exact: self.tables.clone(),
             selection: self.selection.clone(),
         }
@@ -85,7 +85,7 @@ impl JobScope {
         let Some(before) = before else {
             return Some(ScopeEffect::Comes);
         };
-        let is_same = is_same_way(&before, &after) && self.selection.skip == next.selection.skip;
+        let is_same = has_same_mapping(&before, &after) && self.selection.skip == next.selection.skip;
         Some(match is_same && !self.is_older(next, table) {
             true => ScopeEffect::Stays,
             false => ScopeEffect::CopiedAgain,
@@ -98,21 +98,21 @@ impl JobScope {
         next.resyncs.get(&name) > self.resyncs.get(&name)
     }
 
-    fn choice(&self, table: &TableName) -> Option<Chosen> {
+    fn choice(&self, table: &TableName) -> Option<SelectedTable> {
         choose_one(&self.tables, &self.selection, table)
     }
 }
 
 /// Whether `a` and `b` give the table the same name, rows and columns on the target.
-fn is_same_way(a: &Chosen, b: &Chosen) -> bool {
-    let plain = |chosen: &Chosen| {
+fn has_same_mapping(a: &SelectedTable, b: &SelectedTable) -> bool {
+    let plain = |chosen: &SelectedTable| {
         chosen
             .rule
             .as_ref()
             .map(|rule| rule.to.plain_columns.clone())
             .unwrap_or_default()
     };
-    a.to == b.to && a.way() == b.way() && plain(a) == plain(b)
+    a.to == b.to && a.mapping() == b.mapping() && plain(a) == plain(b)
 }
 
 #[cfg(test)]
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tables_that_come_or_change_are_copied() {
+    fn only_new_or_changed_tables_are_copied() {
         use ScopeEffect::{Comes, CopiedAgain, Leaves, Stays};
         let (before, after) = (exact(&["a", "b"]), exact(&["b", "c"]));
         let found = ["a", "b", "c", "d"].map(|table| effect(&before, &after, table));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclude_lets_go_and_other_kinds_of_change_concern_all() {
+    fn exclude_removes_table_and_skip_affects_all() {
         let before = scope(vec![rule("/.*/")]);
         let mut after = before.clone();
         after.selection.excludes.push(rule("tmp").which);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_counts_once_and_going_back_before_it_copies_nothing() {
+    fn resync_applies_once_and_survives_revert() {
         let before = exact(&["a", "b"]);
         let mut after = before.clone();
         after.resyncs.insert("s.a".into(), 3);

@@ -50,7 +50,7 @@ impl<'p> Name<'p> {
 }
 
 impl<'p> Matcher<'p> {
-    pub(crate) fn of(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
+    pub(crate) fn new(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
         Ok(Self {
             schema: Name::of(&pattern.schema)?,
             table: pattern.table.as_ref().map(Name::of).transpose()?,
@@ -108,9 +108,9 @@ impl Groups<'_> {
 }
 
 /// Whether a table that matches `which` could be renamed to `name`. Capture groups are assumed to match anything.
-pub(crate) fn leads_to(which: &TablePattern, to: &Renaming, name: &TableName) -> bool {
+pub(crate) fn may_map_to(which: &TablePattern, to: &Renaming, name: &TableName) -> bool {
     let fits = |template: &Option<String>, pattern: Option<&NamePattern>, name: &str| match (template, pattern) {
-        (Some(template), _) => Regex::new(&any_of(template)).is_ok_and(|regex| regex.is_match(name)),
+        (Some(template), _) => Regex::new(&template_regex(template)).is_ok_and(|regex| regex.is_match(name)),
         (None, Some(pattern)) => Name::of(pattern).is_ok_and(|pattern| pattern.is_match(name)),
         (None, None) => true,
     };
@@ -118,7 +118,7 @@ pub(crate) fn leads_to(which: &TablePattern, to: &Renaming, name: &TableName) ->
 }
 
 /// Returns a regular expression that matches every name that the template can expand to.
-fn any_of(template: &str) -> String {
+fn template_regex(template: &str) -> String {
     let mut parts = template.split('$');
     let mut text = regex::escape(parts.next().unwrap_or_default());
     for part in parts {

@@ -13,7 +13,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::expr::{Comparison, Expr};
 use crate::core::filter::parse::parse;
-use crate::core::scope::selection::Chosen;
+use crate::core::scope::selection::SelectedTable;
 use crate::core::table::schema::TableSchema;
 
 /// The maximum number of collisions to report. Merging a thousand tables would produce half a million colliding pairs,
@@ -22,7 +22,7 @@ const CLASHES_MAX: usize = 20;
 
 /// Whether a row can pass both of two filters, judging only by their text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Answer {
+pub enum Overlap {
     No,
     /// The filters are too complex to decide.
     Unknown,
@@ -32,7 +32,7 @@ pub enum Answer {
 
 /// The rows of a table that are replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rows {
+pub struct RowSubset {
     #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
     filter: Option<String>,
     /// Maps lowercase source column names to target column names.
@@ -40,9 +40,9 @@ pub struct Rows {
     renamed: BTreeMap<String, String>,
 }
 
-impl Rows {
+impl RowSubset {
     /// Returns the replicated rows of a table that a job has selected.
-    pub fn of_chosen(chosen: &Chosen) -> Self {
+    pub fn from_chosen(chosen: &SelectedTable) -> Self {
         let Some(rule) = &chosen.rule else { return Self::default() };
         let renamed = rule.to.columns.iter().map(|(old, new)| (old.to_lowercase(), new.clone()));
         Self {
@@ -52,7 +52,7 @@ impl Rows {
     }
 
     /// Returns the replicated rows of a table according to its `TableMap`.
-    pub fn of_table(table: &TableSchema) -> Self {
+    pub fn from_table(table: &TableSchema) -> Self {
         let Some(map) = &table.map else { return Self::default() };
         let renamed = map
             .columns
@@ -65,22 +65,22 @@ impl Rows {
     }
 
     /// Whether rows that pass this filter can also pass `next`, the filter of a job that reads this job's target table.
-    pub fn travel_on(&self, next: &Self) -> Answer {
+    pub fn overlaps(&self, next: &Self) -> Overlap {
         let on_its_source = Self {
             filter: next.filter.clone(),
             renamed: BTreeMap::new(),
         };
-        if apart_by(self, &on_its_source).is_some() {
-            Answer::No
-        } else if (self.filter.is_none() || next.filter.is_none()) || (self.says_only_numbers() && next.says_only_numbers()) {
-            Answer::Yes
+        if disjoint_column(self, &on_its_source).is_some() {
+            Overlap::No
+        } else if (self.filter.is_none() || next.filter.is_none()) || (self.is_integer_range() && next.is_integer_range()) {
+            Overlap::Yes
         } else {
-            Answer::Unknown
+            Overlap::Unknown
         }
     }
 
     /// Whether the filter is absent or consists only of integer bounds.
-    fn says_only_numbers(&self) -> bool {
+    fn is_integer_range(&self) -> bool {
         let parsed = self.filter.as_deref().map(parse);
         parsed.is_none_or(|parsed| parsed.is_ok_and(|parsed| collect(&parsed.expr, &mut |_, _| ())))
     }
@@ -104,32 +104,32 @@ impl Rows {
 
 /// Returns the lowercase name of a target column for which the two filters allow disjoint ranges. This rules out collisions only
 /// if the column is part of the key.
-pub(crate) fn apart_by(one: &Rows, other: &Rows) -> Option<String> {
-    apart_in(&one.ranges(), &other.ranges())
+pub(crate) fn disjoint_column(one: &RowSubset, other: &RowSubset) -> Option<String> {
+    disjoint_range_column(&one.ranges(), &other.ranges())
 }
 
-fn apart_in(one: &BTreeMap<String, Range>, other: &BTreeMap<String, Range>) -> Option<String> {
+fn disjoint_range_column(one: &BTreeMap<String, Range>, other: &BTreeMap<String, Range>) -> Option<String> {
     let is_apart = |(name, range): &(&String, &Range)| other.get(*name).is_some_and(|other| range.and(*other).is_empty());
     one.iter().find(is_apart).map(|(name, _)| name.clone())
 }
 
 /// Whether two tables that share a target table could write rows with the same key. Always false if `is_merged` is set. `key`
 /// holds the first table's key columns as lowercase target names, or is `None` if they are unknown.
-pub(crate) fn may_clash(is_merged: bool, rows: &Rows, key: Option<&[String]>, other: &Rows) -> bool {
+pub(crate) fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, other: &RowSubset) -> bool {
     let is_of_key = |column: String| key.is_none_or(|key| key.contains(&column));
-    !is_merged && !apart_by(rows, other).is_some_and(is_of_key)
+    !is_merged && !disjoint_column(rows, other).is_some_and(is_of_key)
 }
 
 /// Returns a fault for each pair of tables that map to the same target table without `merge = true`. If the two tables'
 /// filters restrict a column to disjoint ranges, there is no fault. Instead, the column is added to each table's `apart`
 /// list, and must be part of the key. Names are compared case-sensitively, because only the target knows whether it folds
 /// case; preflight and the sink check that.
-pub(crate) fn clashes(chosen: &mut [Chosen]) -> Vec<Fault> {
+pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
     let mut together: HashMap<String, Vec<usize>> = HashMap::new();
     for (at, table) in chosen.iter().enumerate() {
         together.entry(table.to.to_string()).or_default().push(at);
     }
-    let ranges: Vec<_> = chosen.iter().map(|table| Rows::of_chosen(table).ranges()).collect();
+    let ranges: Vec<_> = chosen.iter().map(|table| RowSubset::from_chosen(table).ranges()).collect();
     let mut faults = Vec::new();
     let mut pairs: Vec<(usize, usize)> = together
         .values()
@@ -143,14 +143,14 @@ pub(crate) fn clashes(chosen: &mut [Chosen]) -> Vec<Fault> {
     pairs.sort_unstable();
     for (first, second) in pairs {
         let (one, other) = (&chosen[first], &chosen[second]);
-        let is_wanted = |table: &Chosen| table.rule.as_ref().is_some_and(|rule| rule.merge);
+        let is_wanted = |table: &SelectedTable| table.rule.as_ref().is_some_and(|rule| rule.merge);
         if is_wanted(one) && is_wanted(other) {
             continue;
         }
         if faults.len() == CLASHES_MAX {
             break;
         }
-        match apart_in(&ranges[first], &ranges[second]) {
+        match disjoint_range_column(&ranges[first], &ranges[second]) {
             Some(column) => [first, second]
                 .map(|at| chosen[at].apart.push(column.clone()))
                 .into_iter()
@@ -209,9 +209,9 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
             is_all
         }
         Expr::Compare(op, a, b) => {
-            let (column, bound, op) = match (&**a, whole(b), &**b, whole(a)) {
+            let (column, bound, op) = match (&**a, integer(b), &**b, integer(a)) {
                 (Expr::Column(at), Some(bound), _, _) => (*at, bound, *op),
-                (_, _, Expr::Column(at), Some(bound)) => (*at, bound, turned(*op)),
+                (_, _, Expr::Column(at), Some(bound)) => (*at, bound, flipped(*op)),
                 _ => return false,
             };
             let (low, high) = match op {
@@ -226,7 +226,7 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
             true
         }
         Expr::Between(part, low, high) => {
-            let (Expr::Column(at), Some(low), Some(high)) = (&**part, whole(low), whole(high)) else {
+            let (Expr::Column(at), Some(low), Some(high)) = (&**part, integer(low), integer(high)) else {
                 return false;
             };
             let (low, high) = (Some((low, true)), Some((high, true)));
@@ -234,7 +234,7 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
             true
         }
         Expr::In(part, items) => {
-            let numbers: Option<Vec<i128>> = items.iter().map(whole).collect();
+            let numbers: Option<Vec<i128>> = items.iter().map(integer).collect();
             let (Expr::Column(at), Some(numbers)) = (&**part, numbers) else {
                 return false;
             };
@@ -247,7 +247,7 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
     }
 }
 
-fn turned(op: Comparison) -> Comparison {
+fn flipped(op: Comparison) -> Comparison {
     match op {
         Comparison::Less => Comparison::Greater,
         Comparison::LessOrEqual => Comparison::GreaterOrEqual,
@@ -257,10 +257,10 @@ fn turned(op: Comparison) -> Comparison {
     }
 }
 
-fn whole(expr: &Expr) -> Option<i128> {
+fn integer(expr: &Expr) -> Option<i128> {
     match expr {
         Expr::Number(number) if number.scale == 0 => Some(number.mantissa),
-        Expr::Negative(part) => whole(part).and_then(i128::checked_neg),
+        Expr::Negative(part) => integer(part).and_then(i128::checked_neg),
         _ => None,
     }
 }
@@ -269,15 +269,15 @@ fn whole(expr: &Expr) -> Option<i128> {
 mod tests {
     use super::*;
 
-    fn rows(filter: &str) -> Rows {
-        Rows {
+    fn rows(filter: &str) -> RowSubset {
+        RowSubset {
             filter: Some(filter.into()),
             renamed: BTreeMap::from([("old".to_owned(), "ID".to_owned())]),
         }
     }
 
     #[test]
-    fn ranges_without_a_number_in_common_are_apart() {
+    fn detects_disjoint_ranges() {
         for (one, other) in [
             ("id < 10", "id >= 10"),
             ("id <= 10 AND v = 'a'", "10 < id"),
@@ -285,13 +285,21 @@ mod tests {
             ("old = 1", "id = 2"),
             ("id > 3 AND id < 5", "id = 5"),
         ] {
-            assert_eq!(apart_by(&rows(one), &rows(other)).as_deref(), Some("id"), "{one} | {other}");
-            assert_eq!(apart_by(&rows(other), &rows(one)).as_deref(), Some("id"), "{other} | {one}");
+            assert_eq!(
+                disjoint_column(&rows(one), &rows(other)).as_deref(),
+                Some("id"),
+                "{one} | {other}"
+            );
+            assert_eq!(
+                disjoint_column(&rows(other), &rows(one)).as_deref(),
+                Some("id"),
+                "{other} | {one}"
+            );
         }
     }
 
     #[test]
-    fn what_may_have_a_number_in_common_is_not_apart() {
+    fn possibly_overlapping_ranges_are_not_disjoint() {
         for (one, other) in [
             ("id <= 10", "id >= 10"),
             ("id < 10", "n >= 10"),
@@ -301,26 +309,26 @@ mod tests {
             ("id <> 1", "id = 1"),
             ("v = 'a'", "v = 'b'"),
         ] {
-            assert_eq!(apart_by(&rows(one), &rows(other)), None, "{one} | {other}");
+            assert_eq!(disjoint_column(&rows(one), &rows(other)), None, "{one} | {other}");
         }
-        assert_eq!(apart_by(&Rows::default(), &rows("id < 10")), None);
+        assert_eq!(disjoint_column(&RowSubset::default(), &rows("id < 10")), None);
     }
 
     #[test]
-    fn filters_that_are_no_bounds_of_numbers_leave_it_open_whether_rows_travel_on() {
-        let way = |filter: &str| Rows {
+    fn non_numeric_filters_give_unknown_overlap() {
+        let way = |filter: &str| RowSubset {
             filter: (!filter.is_empty()).then(|| filter.to_owned()),
             renamed: BTreeMap::new(),
         };
         for (one, next, answer) in [
-            ("site = 1", "site = 2", Answer::No),
-            ("site = 1", "site >= 1", Answer::Yes),
-            ("region = 'cn'", "", Answer::Yes),
-            ("region = 'cn'", "region = 'us'", Answer::Unknown),
-            ("id % 2 = 0", "id % 2 = 1", Answer::Unknown),
-            ("id > 0 AND region = 'cn'", "id > 0", Answer::Unknown),
+            ("site = 1", "site = 2", Overlap::No),
+            ("site = 1", "site >= 1", Overlap::Yes),
+            ("region = 'cn'", "", Overlap::Yes),
+            ("region = 'cn'", "region = 'us'", Overlap::Unknown),
+            ("id % 2 = 0", "id % 2 = 1", Overlap::Unknown),
+            ("id > 0 AND region = 'cn'", "id > 0", Overlap::Unknown),
         ] {
-            assert_eq!(way(one).travel_on(&way(next)), answer, "{one} | {next}");
+            assert_eq!(way(one).overlaps(&way(next)), answer, "{one} | {next}");
         }
     }
 }

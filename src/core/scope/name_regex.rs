@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write_fits_and_what_would_freeze_a_peer_does_not() {
+    fn accepts_typical_and_rejects_expensive_patterns() {
         for text in [
             r".*",
             r"\w+_\w+",
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_share_what_was_compiled() {
+    fn clones_share_compiled_regex() {
         let one = NameRegex::new("a+");
         let other = one.clone();
         let compiled = one.regex().expect("compiles");

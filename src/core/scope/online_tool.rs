@@ -5,7 +5,7 @@
 
 /// Whether the name is that of a helper table: gh-ost's `_t_gho`, `_t_ghc` or `_t_del`, or pt-online-schema-change's `_t_new` or
 /// `_t_old`. The latter tool prepends more underscores if a name is taken. Source: the tools' documentation.
-pub(crate) fn is_of_online_tool(table: &str) -> bool {
+pub(crate) fn is_helper_table(table: &str) -> bool {
     let endings = ["_gho", "_ghc", "_del", "_new", "_old"];
     let base = endings.iter().find_map(|ending| table.strip_suffix(ending));
     base.and_then(|base| base.strip_prefix('_'))
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tools_tables_are_known_by_both_ends_of_their_names() {
+    fn helper_tables_match_by_prefix_and_suffix() {
         for name in [
             "_t_gho",
             "_t_ghc",
@@ -33,10 +33,10 @@ mod tests {
             "__t_new",
             "_t_old",
         ] {
-            assert!(is_of_online_tool(name), "{name}");
+            assert!(is_helper_table(name), "{name}");
         }
         for name in ["t_gho", "t_old", "_t", "_old", "__old", "_t_gho_", "_t_older", "what_is_new"] {
-            assert!(!is_of_online_tool(name), "{name}");
+            assert!(!is_helper_table(name), "{name}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Converts the rows and changes of a mapped table to their form on the target.
 //!
-//! Used by `mysql::stages::projector`, after the merger, which sees whole source rows. The projection removes unselected
+//! Used by `mysql::stages::projector`, after the interleaver, which sees whole source rows. The projection removes unselected
 //! columns, rows that the filter rejects, and the operations (insert, update or delete) that the job skips. A row that starts
 //! to match the filter is inserted on the target, and a row that stops matching is deleted. A change that affects only
 //! unselected columns is dropped.
@@ -49,7 +49,7 @@ impl Projection {
     ///
     /// # Errors
     /// The filter is not valid for the table.
-    pub(crate) fn of(table: &TableSchema) -> Result<Option<Self>, String> {
+    pub(crate) fn new(table: &TableSchema) -> Result<Option<Self>, String> {
         let Some(map) = &table.map else { return Ok(None) };
         let columns: Vec<usize> = map.columns.iter().map(|mapped| mapped.at).collect();
         let is_same = columns.is_empty() || columns.iter().copied().eq(0..table.columns.len());
@@ -60,7 +60,7 @@ impl Projection {
             source: RowLayout::new(table),
             target: RowLayout::new(&table.on_target()),
             columns: (!is_same).then_some(columns),
-            filter: map.filter.as_ref().map(|text| RowFilter::of(text, table)).transpose()?,
+            filter: map.filter.as_ref().map(|text| RowFilter::new(text, table)).transpose()?,
             skip: map.skip.clone(),
         }))
     }
@@ -101,7 +101,7 @@ impl Projection {
     ///
     /// # Errors
     /// A row does not match the table's definition, or lacks a column that the filter uses.
-    pub(crate) fn judged(&self, change: &Change) -> Result<Vec<Row>, ProjectionError> {
+    pub(crate) fn rows_to_filter(&self, change: &Change) -> Result<Vec<Row>, ProjectionError> {
         let Some(filter) = &self.filter else {
             return Ok(Vec::new());
         };
@@ -114,7 +114,7 @@ impl Projection {
         }
         let after = after
             .as_ref()
-            .map(|after| after.over(&before.row, &self.source))
+            .map(|after| after.overlay(&before.row, &self.source))
             .transpose()?;
         Ok(std::iter::once(before.row.clone()).chain(after).collect())
     }
@@ -131,7 +131,7 @@ impl Projection {
         if matches!(change, Change::Cascade(_)) {
             return Err(ProjectionError::Cascades);
         }
-        let judged = self.judged(&change)?;
+        let judged = self.rows_to_filter(&change)?;
         let passing = judged.iter().map(passes).collect::<Result<Vec<bool>, RowError>>()?;
         let (old, new) = match passing[..] {
             [] => (true, true),

@@ -39,7 +39,7 @@ pub struct ProtectedSchemas {
 
 impl ProtectedSchemas {
     /// Returns the protected schemas that are known without querying the target.
-    pub fn of_job(meta_schema: &str) -> Self {
+    pub fn for_job(meta_schema: &str) -> Self {
         let own = [META_SCHEMA_DEFAULT, meta_schema].map(str::to_owned);
         let beside = own.clone().map(|schema| shadow_schema(&schema));
         let servers = SYSTEM_SCHEMAS.map(str::to_owned);
@@ -49,7 +49,7 @@ impl ProtectedSchemas {
     /// Adds the target schemas in which peer's own tables were found.
     #[must_use]
     pub fn with(mut self, schemas: impl IntoIterator<Item = String>) -> Self {
-        self.names.extend(schemas.into_iter().map(|schema| folded(&schema)));
+        self.names.extend(schemas.into_iter().map(|schema| fold_case(&schema)));
         self
     }
 
@@ -61,14 +61,14 @@ impl ProtectedSchemas {
 
     /// Whether the schema is protected.
     pub fn contains(&self, schema: &str) -> bool {
-        self.names.contains(&folded(schema)) || schema.to_lowercase().starts_with(FILE_NAME_PREFIX)
+        self.names.contains(&fold_case(schema)) || schema.to_lowercase().starts_with(FILE_NAME_PREFIX)
     }
 
     /// Checks that peer may create, alter or write to this target table.
     ///
     /// # Errors
     /// The table's schema is protected, or the target's secret does not allow it.
-    pub fn allow(&self, table: &TableName) -> Result<(), Fault> {
+    pub fn check_writable(&self, table: &TableName) -> Result<(), Fault> {
         if !self.allowed.allows(&table.schema) {
             return Err(Fault::new(
                 ErrorCode::SecretUseForbidden,
@@ -93,7 +93,7 @@ impl ProtectedSchemas {
 
 /// Lowercases one character at a time, as the server does: `İ` becomes a single `i`, whereas `to_lowercase` returns two
 /// characters.
-fn folded(schema: &str) -> String {
+fn fold_case(schema: &str) -> String {
     schema.chars().filter_map(|c| c.to_lowercase().next()).collect()
 }
 
@@ -102,8 +102,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_spelling_of_a_schema_of_the_server_or_of_peer_is_written_to() {
-        let protected = ProtectedSchemas::of_job("Progress").with(["other_meta".to_owned()]);
+    fn system_and_meta_schemas_are_protected_in_any_spelling() {
+        let protected = ProtectedSchemas::for_job("Progress").with(["other_meta".to_owned()]);
         for schema in [
             "mysql",
             "MySQL",
@@ -119,7 +119,7 @@ mod tests {
             "#mysql50#mysql",
         ] {
             let table = TableName::new(schema, "t");
-            let fault = protected.allow(&table).expect_err(schema);
+            let fault = protected.check_writable(&table).expect_err(schema);
             assert!(fault.found.contains(schema), "{fault}");
         }
         for schema in ["shop", "mysql_old", "peer", "shadow", "progress2", ""] {

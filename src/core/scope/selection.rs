@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::scope::matcher::Matcher;
-use crate::core::scope::merge::clashes;
+use crate::core::scope::merge::collisions;
 use crate::core::scope::name_regex::NameRegex;
-use crate::core::scope::online_tool::is_of_online_tool;
+use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableName;
 
@@ -176,7 +176,7 @@ impl Renaming {
 
 /// A table of the source that is replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chosen {
+pub struct SelectedTable {
     pub name: TableName,
     pub to: TableName,
     /// The rule that selected the table; `None` if no rule was needed.
@@ -211,7 +211,12 @@ pub enum EmptyRules {
 ///
 /// # Errors
 /// A pattern is invalid, two tables collide on the target, or `empty` is `Refused` and a rule selects no table.
-pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName], empty: EmptyRules) -> Result<Vec<Chosen>, Faults> {
+pub fn choose(
+    exact: &[TableName],
+    selection: &Selection,
+    found: &[TableName],
+    empty: EmptyRules,
+) -> Result<Vec<SelectedTable>, Faults> {
     let rules = rules_of(exact, selection);
     let excludes: Vec<Matcher<'_>> = selection.excludes.iter().map(matcher).collect::<Result<_, _>>()?;
     let is_excluded = |name: &TableName| excludes.iter().any(|exclude| exclude.captures(name).is_some());
@@ -225,7 +230,10 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName], e
         };
         let mut is_of_use = false;
         for name in candidates {
-            let Some(groups) = matcher.captures(&name).filter(|_| takes(rule, &name) && !is_excluded(&name)) else {
+            let Some(groups) = matcher
+                .captures(&name)
+                .filter(|_| rule_matches(rule, &name) && !is_excluded(&name))
+            else {
                 continue;
             };
             is_of_use = true;
@@ -233,7 +241,7 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName], e
                 continue;
             }
             let to = groups.renamed(&name, &rule.to);
-            chosen.push(Chosen {
+            chosen.push(SelectedTable {
                 to,
                 name,
                 rule: Some(rule.clone()),
@@ -250,14 +258,14 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName], e
             ));
         }
     }
-    faults.extend(clashes(&mut chosen));
+    faults.extend(collisions(&mut chosen));
     Faults(faults).or(chosen)
 }
 
 /// Returns the rules that match none of the chosen tables.
-pub(crate) fn unused_rules(exact: &[TableName], selection: &Selection, chosen: &[Chosen]) -> Vec<TablePattern> {
+pub(crate) fn unused_rules(exact: &[TableName], selection: &Selection, chosen: &[SelectedTable]) -> Vec<TablePattern> {
     let is_used = |which: &TablePattern| {
-        Matcher::of(which).is_ok_and(|matcher| chosen.iter().any(|table| matcher.captures(&table.name).is_some()))
+        Matcher::new(which).is_ok_and(|matcher| chosen.iter().any(|table| matcher.captures(&table.name).is_some()))
     };
     Vec::from_iter(
         rules_of(exact, selection)
@@ -268,15 +276,15 @@ pub(crate) fn unused_rules(exact: &[TableName], selection: &Selection, chosen: &
 }
 
 /// Returns how a table with this name is replicated; `None` if the job does not select it.
-pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) -> Option<Chosen> {
-    let is_fit = |pattern: &TablePattern| Matcher::of(pattern).is_ok_and(|matcher| matcher.captures(name).is_some());
+pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) -> Option<SelectedTable> {
+    let is_fit = |pattern: &TablePattern| Matcher::new(pattern).is_ok_and(|matcher| matcher.captures(name).is_some());
     if SYSTEM_SCHEMAS.contains(&name.schema.as_str()) || selection.excludes.iter().any(is_fit) {
         return None;
     }
     let rules = rules_of(exact, selection);
-    let rule = rules.iter().find(|rule| is_fit(&rule.which) && takes(rule, name))?;
-    let to = Matcher::of(&rule.which).ok()?.captures(name)?.renamed(name, &rule.to);
-    Some(Chosen {
+    let rule = rules.iter().find(|rule| is_fit(&rule.which) && rule_matches(rule, name))?;
+    let to = Matcher::new(&rule.which).ok()?.captures(name)?.renamed(name, &rule.to);
+    Some(SelectedTable {
         name: name.clone(),
         to,
         rule: Some(rule.clone()),
@@ -286,30 +294,30 @@ pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) 
 
 /// Returns the tables in `found` that a rule matches, but that are skipped because they are named like the helper tables of an
 /// online schema change.
-pub fn left_to_tools(exact: &[TableName], selection: &Selection, found: &[TableName]) -> Vec<TableName> {
+pub fn skipped_helper_tables(exact: &[TableName], selection: &Selection, found: &[TableName]) -> Vec<TableName> {
     let rules = rules_of(exact, selection);
     let is_fit =
-        |rule: &TableRule, name: &TableName| Matcher::of(&rule.which).is_ok_and(|matcher| matcher.captures(name).is_some());
+        |rule: &TableRule, name: &TableName| Matcher::new(&rule.which).is_ok_and(|matcher| matcher.captures(name).is_some());
     let is_left = |name: &&TableName| {
-        is_of_online_tool(&name.table)
+        is_helper_table(&name.table)
             && choose_one(exact, selection, name).is_none()
-            && rules.iter().any(|rule| is_fit(rule, name) && !takes(rule, name))
+            && rules.iter().any(|rule| is_fit(rule, name) && !rule_matches(rule, name))
     };
     found.iter().filter(is_left).cloned().collect()
 }
 
-fn takes(rule: &TableRule, name: &TableName) -> bool {
-    matches!(rule.which.table, Some(NamePattern::Exact(_))) || !is_taken_only_by_name(name)
+fn rule_matches(rule: &TableRule, name: &TableName) -> bool {
+    matches!(rule.which.table, Some(NamePattern::Exact(_))) || !needs_exact_name(name)
 }
 
 /// Whether the table can be selected only by its exact name. Patterns never match pt-table-checksum's table or the helper
 /// tables of online schema change tools.
-pub(crate) fn is_taken_only_by_name(name: &TableName) -> bool {
-    name.schema == "percona" && name.table == "checksums" || is_of_online_tool(&name.table)
+pub(crate) fn needs_exact_name(name: &TableName) -> bool {
+    name.schema == "percona" && name.table == "checksums" || is_helper_table(&name.table)
 }
 
 fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Faults> {
-    Matcher::of(pattern).map_err(|bad| {
+    Matcher::new(pattern).map_err(|bad| {
         Faults(vec![Fault::new(
             ErrorCode::NoTableSelected,
             format!("pattern `/{}/`", bad.pattern),
@@ -393,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn without_rules_every_table_is_chosen_but_the_excluded() {
+    fn no_rules_selects_all_but_excluded() {
         let all = chosen(vec![], &["shop /_tmp_.*/", "shop_old"]).expect("chooses");
         assert_eq!(
             all,
@@ -406,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_fits_whole_names_only() {
+    fn pattern_matches_whole_name() {
         let found = chosen(vec![rule("shop /orders/", None, None)], &[]);
         assert_eq!(found, Ok(vec!["shop.orders -> shop.orders".to_owned()]));
         let found = chosen(vec![rule("/shop/ /a|orders/", None, None)], &[]);
@@ -414,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_fill_the_names_of_the_target() {
+    fn capture_groups_expand_in_target_names() {
         let rules = vec![
             rule("shop /orders_(\\d+)/", Some("s$1"), Some("o_$1_x$")),
             rule("/(sh)op(.*)/", Some("$1$2"), None),
@@ -431,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn two_sources_for_one_target_are_refused_by_name() {
+    fn target_collision_names_both_sources() {
         let text = chosen(vec![rule("/shop.*/ orders", Some("shop"), None)], &[]).expect_err("refused");
         assert!(
             text.contains("PEER1122") && text.contains("shop.orders and shop_old.orders"),
@@ -440,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn several_sources_become_one_table_when_said_or_when_their_keys_are_apart() {
+    fn shared_target_needs_merge_or_disjoint_keys() {
         let merged = TableRule {
             merge: true,
             ..rule("/shop.*/ orders", Some("shop"), None)
@@ -457,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_of_no_use_is_refused() {
+    fn unused_rule_is_rejected() {
         let text = chosen(vec![rule("shop /x.*/", None, None)], &[]).expect_err("refused");
         assert!(text.contains("PEER1121") && text.contains("shop./x.*/"), "{text}");
         let text = chosen(vec![rule("shop orders", None, None)], &["shop /o.*/"]).expect_err("refused");
@@ -465,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_an_online_tool_is_taken_by_its_name_only() {
+    fn helper_table_needs_exact_name() {
         let found: Vec<TableName> = ["shop.t", "shop._t_gho", "shop._t_old"].map(name).into();
         let of = |rules: Vec<TableRule>| {
             let selection = Selection {
@@ -474,7 +482,7 @@ mod tests {
             };
             let chosen = choose(&[], &selection, &found, EmptyRules::Refused).expect("chooses");
             let chosen: Vec<String> = chosen.iter().map(|table| table.name.to_string()).collect();
-            let left: Vec<String> = left_to_tools(&[], &selection, &found)
+            let left: Vec<String> = skipped_helper_tables(&[], &selection, &found)
                 .iter()
                 .map(ToString::to_string)
                 .collect();
@@ -490,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_is_the_same_after_a_journey_as_json() {
+    fn selection_round_trips_through_json() {
         let selection = Selection {
             rules: vec![rule("shop /a/", Some("b"), None), rule("shop", None, None)],
             excludes: vec![pattern("/x/ y")],

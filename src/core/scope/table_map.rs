@@ -5,8 +5,8 @@
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::scope::selection::{Chosen, TableRule};
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::selection::{SelectedTable, TableRule};
+use crate::core::scope::wanted::TableSelector;
 use crate::core::table::foreign_key;
 use crate::core::table::mapping::{MappedColumn, TableMap, definition, is_same};
 use crate::core::table::schema::{TableName, TableSchema};
@@ -15,7 +15,11 @@ use crate::core::table::schema::{TableName, TableSchema};
 ///
 /// # Errors
 /// Returns a fault for each column that does not exist, is required but not selected, or has a duplicate target name.
-pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, wanted: &Wanted) -> Result<Option<TableMap>, Vec<Fault>> {
+pub(crate) fn map_of(
+    table: &TableSchema,
+    chosen: &SelectedTable,
+    wanted: &TableSelector,
+) -> Result<Option<TableMap>, Vec<Fault>> {
     map_without(table, chosen, wanted, &[])
 }
 
@@ -25,13 +29,13 @@ pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, wanted: &Wanted) -> R
 /// Same as `map_of`.
 pub(crate) fn map_without(
     table: &TableSchema,
-    chosen: &Chosen,
-    wanted: &Wanted,
+    chosen: &SelectedTable,
+    wanted: &TableSelector,
     left_out: &[String],
 ) -> Result<Option<TableMap>, Vec<Fault>> {
     let mut faults = Vec::new();
     let columns = columns(table, chosen, left_out, &mut faults);
-    faults.extend(not_apart(table, &columns, chosen));
+    faults.extend(check_disjoint(table, &columns, chosen));
     let parents = foreign_key::parents(table);
     let on_target = |parent: &TableName| {
         Some((
@@ -60,7 +64,7 @@ pub(crate) fn map_without(
         return Ok(None);
     }
     if faults.is_empty() {
-        faults.extend(needed(table, &map));
+        faults.extend(validate(table, &map));
     }
     if faults.is_empty() { Ok(Some(map)) } else { Err(faults) }
 }
@@ -69,7 +73,7 @@ pub(crate) fn map_without(
 ///
 /// # Errors
 /// Same as `map_of`.
-pub(crate) fn with_map(mut table: TableSchema, wanted: &Wanted, left_out: &[String]) -> Result<TableSchema, Vec<Fault>> {
+pub(crate) fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[String]) -> Result<TableSchema, Vec<Fault>> {
     let map = wanted
         .choice(&table.name)
         .map(|chosen| map_without(&table, &chosen, wanted, left_out));
@@ -79,7 +83,7 @@ pub(crate) fn with_map(mut table: TableSchema, wanted: &Wanted, left_out: &[Stri
 
 /// Returns the target's columns; empty if the target has all of the source's columns, because the rule neither lists nor renames
 /// columns and `left_out` is empty.
-fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &mut Vec<Fault>) -> Vec<MappedColumn> {
+fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Fault>) -> Vec<MappedColumn> {
     let is_said = |rule: &&TableRule| !rule.columns.is_empty() || !rule.to.columns.is_empty() || !left_out.is_empty();
     let Some(rule) = chosen.rule.as_ref().filter(is_said) else {
         return Vec::new();
@@ -87,13 +91,13 @@ fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &m
     let mut named: Vec<usize> = Vec::new();
     for name in &rule.columns {
         match ordinal(table, name) {
-            Some(at) if named.contains(&at) => faults.push(bad(
+            Some(at) if named.contains(&at) => faults.push(mapping_fault(
                 table,
                 format!("column `{name}` is listed twice"),
                 "each column listed once",
             )),
             Some(at) => named.push(at),
-            None => faults.push(bad(table, format!("no column `{name}`"), &column_names(table))),
+            None => faults.push(mapping_fault(table, format!("no column `{name}`"), &column_names(table))),
         }
     }
     if rule.columns.is_empty() {
@@ -102,7 +106,7 @@ fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &m
     }
     for old in rule.to.columns.keys() {
         if !ordinal(table, old).is_some_and(|at| named.contains(&at)) {
-            faults.push(bad(
+            faults.push(mapping_fault(
                 table,
                 format!("a new name for `{old}`, which is not among the selected columns"),
                 &column_names(table),
@@ -117,7 +121,7 @@ fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &m
     let columns: Vec<MappedColumn> = named.into_iter().map(|at| MappedColumn { at, name: new_name(at) }).collect();
     for (at, column) in columns.iter().enumerate() {
         if columns[..at].iter().any(|other| is_same(&other.name, &column.name)) {
-            faults.push(bad(
+            faults.push(mapping_fault(
                 table,
                 format!("two columns named `{}` on the target", column.name),
                 "unique column names",
@@ -129,7 +133,7 @@ fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &m
 
 /// Returns the rule's `plain_columns` that exist in the table. Missing ones are ignored, because a rule can cover many tables and
 /// columns can be dropped.
-fn plain_columns(table: &TableSchema, chosen: &Chosen) -> Vec<String> {
+fn plain_columns(table: &TableSchema, chosen: &SelectedTable) -> Vec<String> {
     let named = chosen.rule.iter().flat_map(|rule| &rule.to.plain_columns);
     named
         .filter_map(|name| Some(table.columns[ordinal(table, name)?].name.clone()))
@@ -138,7 +142,7 @@ fn plain_columns(table: &TableSchema, chosen: &Chosen) -> Vec<String> {
 
 /// Validates the mapping. Returns a fault for each of these: an omitted key column, an invalid filter, and a selected column
 /// whose definition refers to an omitted column.
-fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
+fn validate(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
     let is_chosen = |at: &usize| map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == *at);
     let key = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let missing = key.iter().filter(|at| !is_chosen(at));
@@ -148,7 +152,7 @@ fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
                 "a column list without `{}`, which is part of the key",
                 table.columns[*at].name
             );
-            bad(
+            mapping_fault(
                 table,
                 found,
                 "every column of the key, which is needed to find rows on the target",
@@ -156,7 +160,7 @@ fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
         })
         .collect();
     if let Some(filter) = &map.filter
-        && let Err(reason) = RowFilter::of(filter, table)
+        && let Err(reason) = RowFilter::new(filter, table)
     {
         faults.push(Fault::new(
             ErrorCode::InvalidRowFilter,
@@ -167,14 +171,18 @@ fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
         ));
     }
     if let Err(reason) = definition(table, map) {
-        faults.push(bad(table, reason, "columns whose definitions refer only to selected columns"));
+        faults.push(mapping_fault(
+            table,
+            reason,
+            "columns whose definitions refer only to selected columns",
+        ));
     }
     faults
 }
 
 /// Returns a fault for each `apart` column that is not part of the key, because two merged tables could then produce the same
 /// key.
-fn not_apart(table: &TableSchema, columns: &[MappedColumn], chosen: &Chosen) -> Vec<Fault> {
+fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &SelectedTable) -> Vec<Fault> {
     let name_of = |at: &usize| {
         let mapped = columns.iter().find(|mapped| mapped.at == *at);
         mapped.map_or(&table.columns[*at].name, |mapped| &mapped.name).to_lowercase()
@@ -207,7 +215,7 @@ fn column_names(table: &TableSchema) -> String {
     format!("names from this list: {}", names.join(", "))
 }
 
-fn bad(table: &TableSchema, found: String, expected: &str) -> Fault {
+fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
     Fault::new(
         ErrorCode::InvalidColumnSelection,
         format!("columns of table {}", table.name),
@@ -250,22 +258,22 @@ mod tests {
                 table: None,
             })
         };
-        let chosen = Chosen {
+        let chosen = SelectedTable {
             name: table.name.clone(),
             to: table.name.clone(),
             rule: Some(rule),
             apart: Vec::new(),
         };
-        map_of(&table, &chosen, &Wanted::default()).map_err(|faults| faults.iter().map(ToString::to_string).collect())
+        map_of(&table, &chosen, &TableSelector::default()).map_err(|faults| faults.iter().map(ToString::to_string).collect())
     }
 
     #[test]
-    fn a_table_that_goes_as_it_is_has_no_map() {
+    fn unchanged_table_has_no_mapping() {
         assert_eq!(map(&[], &[]), Ok(None));
     }
 
     #[test]
-    fn chosen_columns_come_in_their_order_under_their_new_names() {
+    fn selected_columns_are_ordered_and_renamed() {
         let mut table = table();
         table.map = map(&["TOTAL", "id"], &[("total", "amount")]).expect("maps").map(Box::new);
         let target = table.on_target();
@@ -279,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn every_column_that_does_not_fit_is_named() {
+    fn reports_every_invalid_column() {
         let text = map(&["total", "total", "nothing"], &[("note", "x")]).expect_err("refused");
         for word in ["`total` is listed twice", "no column `nothing`", "a new name for `note`"] {
             assert!(text.contains(word), "{word}: {text}");
@@ -291,23 +299,23 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_apart_only_by_columns_of_their_key() {
+    fn disjointness_requires_key_column() {
         let table = table();
-        let chosen = |column: &str| Chosen {
+        let chosen = |column: &str| SelectedTable {
             name: table.name.clone(),
             to: table.name.clone(),
             rule: None,
             apart: vec![column.to_owned()],
         };
-        assert_eq!(map_of(&table, &chosen("id"), &Wanted::default()), Ok(None));
-        let faults = map_of(&table, &chosen("total"), &Wanted::default()).expect_err("refused");
+        assert_eq!(map_of(&table, &chosen("id"), &TableSelector::default()), Ok(None));
+        let faults = map_of(&table, &chosen("total"), &TableSelector::default()).expect_err("refused");
         assert!(faults[0].to_string().contains("not part of the table's key"), "{}", faults[0]);
     }
 
     #[test]
-    fn columns_that_came_unseen_do_not_travel() {
+    fn skipped_columns_are_not_replicated() {
         let mut table = table();
-        let chosen = Chosen {
+        let chosen = SelectedTable {
             name: table.name.clone(),
             to: table.name.clone(),
             rule: Some(TableRule::plain(TablePattern {
@@ -316,7 +324,7 @@ mod tests {
             })),
             apart: Vec::new(),
         };
-        let map = map_without(&table, &chosen, &Wanted::default(), &["TOTAL".to_owned()]).expect("maps");
+        let map = map_without(&table, &chosen, &TableSelector::default(), &["TOTAL".to_owned()]).expect("maps");
         table.map = map.map(Box::new);
         let names: Vec<String> = table.on_target().columns.iter().map(|column| column.name.clone()).collect();
         assert_eq!(names, ["id", "note"]);

@@ -3,14 +3,14 @@
 //! Used by `mysql::source::binlog::statement` for statements that define tables. The names in such statements must be read, and
 //! only the server knows which characters their bytes represent.
 
-use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, spanned};
+use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, characters, spanned};
 
 /// Verbs of statements that define tables.
 const VERBS: [&str; 5] = ["create", "alter", "drop", "rename", "truncate"];
 /// Whether the server should be asked to convert the statement to UTF-8. That is needed if the statement may define tables
 /// and contains characters that cannot be decoded here. It is not done if such a character is in a literal with an
 /// introducer, such as `_latin1'…'`, because converting the literal's bytes would change its meaning.
-pub(crate) fn is_to_be_written_anew(text: &[u8], reading: Reading) -> bool {
+pub(crate) fn needs_conversion(text: &[u8], reading: ParseMode) -> bool {
     let Some(read) = characters(text, reading.client_collation) else {
         return false;
     };
@@ -40,11 +40,11 @@ fn is_text(token: &SqlToken) -> bool {
 mod tests {
     use super::*;
 
-    fn is_anew(text: &[u8], client_collation: u16) -> bool {
+    fn is_converted(text: &[u8], client_collation: u16) -> bool {
         let sql_mode = 0;
-        is_to_be_written_anew(
+        needs_conversion(
             text,
-            Reading {
+            ParseMode {
                 sql_mode,
                 client_collation,
             },
@@ -52,20 +52,23 @@ mod tests {
     }
 
     #[test]
-    fn only_definitions_whose_characters_are_not_known_are_written_anew() {
-        assert!(is_anew(b"ALTER TABLE `\xb0\x60` COMMENT '\xb0\x5c'", 28));
-        assert!(is_anew(b"/* x */ drop table caf\xe9", 8));
-        assert!(!is_anew(b"ALTER TABLE t ADD c INT", 28), "all of it is known");
-        assert!(!is_anew("ALTER TABLE é ADD c INT".as_bytes(), 255), "it is UTF-8");
-        assert!(!is_anew("ALTER TABLE é ADD c INT".as_bytes(), 45));
-        assert!(!is_anew(b"INSERT INTO t VALUES ('\xb0\x60')", 28), "rows");
-        assert!(!is_anew(b"ALTER TABLE t FORCE /* \xb0", 28), "half a character");
+    fn only_ddl_with_unknown_characters_needs_conversion() {
+        assert!(is_converted(b"ALTER TABLE `\xb0\x60` COMMENT '\xb0\x5c'", 28));
+        assert!(is_converted(b"/* x */ drop table caf\xe9", 8));
+        assert!(!is_converted(b"ALTER TABLE t ADD c INT", 28), "all of it is known");
+        assert!(!is_converted("ALTER TABLE é ADD c INT".as_bytes(), 255), "it is UTF-8");
+        assert!(!is_converted("ALTER TABLE é ADD c INT".as_bytes(), 45));
+        assert!(!is_converted(b"INSERT INTO t VALUES ('\xb0\x60')", 28), "rows");
+        assert!(!is_converted(b"ALTER TABLE t FORCE /* \xb0", 28), "half a character");
     }
 
     #[test]
-    fn bytes_of_a_named_character_set_stay_what_they_are() {
-        assert!(!is_anew(b"ALTER TABLE `\xb0\x60` ALTER c SET DEFAULT _latin1'\xe9\xe9'", 28));
-        assert!(!is_anew(b"ALTER TABLE t ALTER `\xb0\x60` SET DEFAULT N'\xe9\xe9'", 28));
-        assert!(is_anew(b"ALTER TABLE `\xb0\x60` ALTER c SET DEFAULT _latin1'e'", 28));
+    fn literals_with_introducer_are_not_converted() {
+        assert!(!is_converted(
+            b"ALTER TABLE `\xb0\x60` ALTER c SET DEFAULT _latin1'\xe9\xe9'",
+            28
+        ));
+        assert!(!is_converted(b"ALTER TABLE t ALTER `\xb0\x60` SET DEFAULT N'\xe9\xe9'", 28));
+        assert!(is_converted(b"ALTER TABLE `\xb0\x60` ALTER c SET DEFAULT _latin1'e'", 28));
     }
 }

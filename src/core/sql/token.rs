@@ -13,14 +13,14 @@ pub const FOREIGN: char = '\u{fffd}';
 
 /// The session settings with which the source parsed a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reading {
+pub struct ParseMode {
     /// The session's `sql_mode` as recorded in the binary log.
     pub sql_mode: u64,
     /// Collation id of `character_set_client`.
     pub client_collation: u16,
 }
 
-impl Reading {
+impl ParseMode {
     /// Whether `"` quotes identifiers rather than strings.
     pub fn has_ansi_quotes(self) -> bool {
         self.sql_mode & ANSI_QUOTES != 0
@@ -52,7 +52,7 @@ impl Escapes {
     /// Every setting that a session can have.
     pub const ALL: [Self; 3] = [Self::Strings, Self::SingleQuoted, Self::Nowhere];
 
-    pub fn are_in(self, quote: char) -> bool {
+    pub fn apply_in(self, quote: char) -> bool {
         match self {
             Self::Strings => quote != '`',
             Self::SingleQuoted => quote == '\'',
@@ -91,7 +91,7 @@ impl SqlToken {
 
 /// How a character set groups bytes above 0x7f into characters.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Bytes {
+enum Encoding {
     Utf8,
     /// Each byte is one character.
     Single,
@@ -107,20 +107,20 @@ enum Bytes {
 
 /// Returns the encoding for a collation id from `information_schema.COLLATIONS`; `None` if the id is unknown or clients cannot
 /// use its character set.
-fn bytes_of(collation: u16) -> Option<Bytes> {
+fn encoding_of(collation: u16) -> Option<Encoding> {
     Some(match collation {
-        33 | 45 | 46 | 76 | 83 | 192..=247 | 255..=323 => Bytes::Utf8,
+        33 | 45 | 46 | 76 | 83 | 192..=247 | 255..=323 => Encoding::Utf8,
         // MariaDB-specific collations of utf8mb3 and utf8mb4. The next arm handles MariaDB's NO PAD variants of other collations,
         // whose id is the base collation's id plus 1024.
-        576..=578 | 608..=610 | 2048..=2559 => Bytes::Utf8,
-        1025..=1279 => return bytes_of(collation - 1024),
-        28 | 87 => Bytes::Double(0x81),
-        1 | 84 | 24 | 86 | 19 | 85 => Bytes::Double(0xa1),
-        13 | 88 | 95 | 96 => Bytes::ShiftJis,
-        248..=250 => Bytes::Gb18030,
-        12 | 91 | 97 | 98 => Bytes::Ujis,
+        576..=578 | 608..=610 | 2048..=2559 => Encoding::Utf8,
+        1025..=1279 => return encoding_of(collation - 1024),
+        28 | 87 => Encoding::Double(0x81),
+        1 | 84 | 24 | 86 | 19 | 85 => Encoding::Double(0xa1),
+        13 | 88 | 95 | 96 => Encoding::ShiftJis,
+        248..=250 => Encoding::Gb18030,
+        12 | 91 | 97 | 98 => Encoding::Ujis,
         35 | 54..=56 | 60..=62 | 90 | 101..=191 => return None,
-        2..=99 => Bytes::Single,
+        2..=99 => Encoding::Single,
         _ => return None,
     })
 }
@@ -131,8 +131,8 @@ pub fn characters(text: &[u8], client_collation: u16) -> Option<String> {
     if text.is_ascii() {
         return std::str::from_utf8(text).ok().map(str::to_owned);
     }
-    let bytes = bytes_of(client_collation)?;
-    if bytes == Bytes::Utf8 {
+    let bytes = encoding_of(client_collation)?;
+    if bytes == Encoding::Utf8 {
         return std::str::from_utf8(text).ok().map(str::to_owned);
     }
     let mut found = String::with_capacity(text.len());
@@ -152,7 +152,7 @@ pub fn characters(text: &[u8], client_collation: u16) -> Option<String> {
 /// Whether the server and the `characters` function would agree on the character boundaries in this text. They can disagree
 /// because the server ends a character early at an invalid continuation byte, and skips only one byte after a backslash.
 pub(crate) fn is_unambiguous(text: &[u8], client_collation: u16) -> bool {
-    let Some(bytes) = bytes_of(client_collation) else {
+    let Some(bytes) = encoding_of(client_collation) else {
         return text.is_ascii();
     };
     let is_big5 = matches!(client_collation, 1 | 84);
@@ -164,7 +164,7 @@ pub(crate) fn is_unambiguous(text: &[u8], client_collation: u16) -> bool {
         let is_valid = match (*character.get(1).unwrap_or(&0), character.len()) {
             (_, 1) => first != b'\\' || after.first().is_none_or(|next| length(bytes, *next, None) == 1),
             (_, 4) => first < 0xff && (0x81..0xff).contains(&character[2]) && character[3].is_ascii_digit(),
-            (0x40..=0x7e, 2) if bytes != Bytes::Ujis && (is_big5 || bytes != Bytes::Double(0xa1)) => {
+            (0x40..=0x7e, 2) if bytes != Encoding::Ujis && (is_big5 || bytes != Encoding::Double(0xa1)) => {
                 first <= if is_big5 { 0xf9 } else { 0xfe }
             }
             _ => {
@@ -186,15 +186,15 @@ pub(crate) fn is_unambiguous(text: &[u8], client_collation: u16) -> bool {
 }
 
 /// Returns the length in bytes of the character that starts with `first`.
-fn length(bytes: Bytes, first: u8, second: Option<u8>) -> usize {
+fn length(bytes: Encoding, first: u8, second: Option<u8>) -> usize {
     match bytes {
         _ if first.is_ascii() => 1,
-        Bytes::Utf8 | Bytes::Single => 1,
-        Bytes::Double(from) => 1 + usize::from(first >= from),
-        Bytes::ShiftJis => 1 + usize::from(matches!(first, 0x81..=0x9f | 0xe0..=0xfc)),
-        Bytes::Gb18030 if second.is_some_and(|second| second.is_ascii_digit()) => 4,
-        Bytes::Gb18030 => 1 + usize::from(first >= 0x81),
-        Bytes::Ujis => 2 + usize::from(first == 0x8f),
+        Encoding::Utf8 | Encoding::Single => 1,
+        Encoding::Double(from) => 1 + usize::from(first >= from),
+        Encoding::ShiftJis => 1 + usize::from(matches!(first, 0x81..=0x9f | 0xe0..=0xfc)),
+        Encoding::Gb18030 if second.is_some_and(|second| second.is_ascii_digit()) => 4,
+        Encoding::Gb18030 => 1 + usize::from(first >= 0x81),
+        Encoding::Ujis => 2 + usize::from(first == 0x8f),
     }
 }
 
@@ -227,7 +227,7 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
                 &rest[2..]
             }
             '\'' | '"' | '`' => {
-                let (content, after) = quoted(after, c, escapes.are_in(c));
+                let (content, after) = quoted(after, c, escapes.apply_in(c));
                 let token = match c {
                     '\'' => SqlToken::Text,
                     '"' => SqlToken::DoubleQuoted(content),
@@ -255,7 +255,7 @@ pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Ve
     if text == read.as_bytes() {
         return Vec::from_iter(0..=text.len());
     }
-    let (bytes, mut offsets, mut at) = (bytes_of(client_collation).unwrap_or(Bytes::Single), Vec::new(), 0);
+    let (bytes, mut offsets, mut at) = (encoding_of(client_collation).unwrap_or(Encoding::Single), Vec::new(), 0);
     for character in read.chars() {
         offsets.extend(std::iter::repeat_n(at, character.len_utf8()));
         at += text
@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_byte_that_is_an_ascii_quote_quotes_nothing() {
+    fn multibyte_trail_byte_is_not_quote() {
         // 0xb0 0x60 is one character of GBK; 0x83 0x5c ("ソ") one of Shift-JIS.
         let gbk = characters(b"ALTER TABLE `\xb0\x60x` COMMENT '\xb0\x5c'", 28).unwrap();
         assert_eq!(gbk, format!("ALTER TABLE `{FOREIGN}x` COMMENT '{FOREIGN}'"));
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_an_unknown_or_broken_character_set_is_no_text() {
+    fn unknown_or_invalid_encoding_is_rejected() {
         assert_eq!(characters(b"x\xb0", 28), None, "half a character");
         assert_eq!(characters(b"\xff", 255), None, "not UTF-8");
         assert_eq!(characters(b"\xff", 4000), None, "unknown");
@@ -344,8 +344,8 @@ mod tests {
     }
 
     #[test]
-    fn a_name_in_double_quotes_ends_where_the_source_ends_it() {
-        let reading = |sql_mode| Reading {
+    fn double_quoted_name_ends_as_on_source() {
+        let reading = |sql_mode| ParseMode {
             sql_mode,
             client_collation: 255,
         };
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_of_unicode_is_a_letter_of_a_name() {
+    fn unicode_space_is_identifier_character() {
         let found = tokens("a --\u{a0}b, RENAME TO c -- d", Escapes::Strings);
         assert!(found.iter().any(|token| token.is_word("rename")), "{found:?}");
         assert!(!found.iter().any(|token| token.is_word("d")), "{found:?}");
@@ -366,14 +366,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_in_any_character_set_end(text in prop::collection::vec(any::<u8>(), 0..60), collation in 0..400u16) {
+        fn lexer_terminates_on_arbitrary_bytes(text in prop::collection::vec(any::<u8>(), 0..60), collation in 0..400u16) {
             if let Some(text) = characters(&text, collation) {
                 let _ = Escapes::ALL.map(|escapes| tokens(&text, escapes));
             }
         }
 
         #[test]
-        fn a_name_in_backquotes_comes_back(name in "[^\\x00]{1,12}") {
+        fn backquoted_name_round_trips(name in "[^\\x00]{1,12}") {
             let text = format!("`{}`", name.replace('`', "``"));
             prop_assert_eq!(tokens(&text, Escapes::Strings), vec![SqlToken::Quoted(name)]);
         }

@@ -49,7 +49,7 @@ fn executed(text: &str, escapes: Escapes, mysql_version: Option<u32>) -> String 
         let next = match c {
             '#' => line_end(text, at),
             '-' if is_line_comment(rest) => line_end(text, at),
-            '\'' | '"' | '`' => text.len() - quoted(&rest[1..], c, escapes.are_in(c)).1.len(),
+            '\'' | '"' | '`' => text.len() - quoted(&rest[1..], c, escapes.apply_in(c)).1.len(),
             '/' if mysql_version.is_none() && (rest.starts_with("/*!") || rest.starts_with("/*M!")) => {
                 let content = rest.split_once('!').map_or("", |(_, content)| content);
                 let digits = content.bytes().take(6).take_while(u8::is_ascii_digit).count();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_source_executed_is_bare_and_the_rest_is_gone() {
+    fn unwraps_executed_comments_and_blanks_others() {
         let text = "ALTER TABLE t /*!80023 ADD c INT /* c */ INVISIBLE*/ /*!90700,ADD d INT*//*!99999 , ADD x /* y */ INT */";
         assert_eq!(squeezed(text, 90_704), "ALTER TABLE t ADD c INT /* c */ INVISIBLE ,ADD d INT");
         assert_eq!(squeezed(text, 80_400), "ALTER TABLE t ADD c INT /* c */ INVISIBLE");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sixth_digit_is_of_the_number_or_of_the_content_as_the_source_took_it() {
+    fn sixth_digit_depends_on_server_version() {
         let text = "5 + /*!800009 - */ 3";
         assert_eq!(squeezed(text, 80_033), "5 + 9 - 3");
         assert_eq!(squeezed(text, 90_704), "5 + 3");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_comment_stays() {
+    fn non_comment_text_is_unchanged() {
         for text in [
             "ALTER TABLE t COMMENT '/*!90700 x*/', ADD `/*!90700 y*/` INT -- /*!90700\n# /*!90700\n, ADD z INT DEFAULT 'a\\'/*!90700 b*/'",
             "DROP /*!40005 TEMPORARY */ TABLE x /*! CASCADE */ /*!123 x */",
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_has_a_number() {
+    fn parses_version_number() {
         for (version, expected) in [
             ("9.7.4", Some(90_704)),
             ("8.0.40-31.1", Some(80_040)),
@@ -195,7 +195,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_ends_as_long_as_it_was(text in "[-#/*!'\"`\\\\.a-z9é\n ]{0,60}|\\PC{0,40}", escapes in prop::sample::select(Escapes::ALL.to_vec()), version in 80_000..99_999u32) {
+        fn output_length_equals_input_length(text in "[-#/*!'\"`\\\\.a-z9é\n ]{0,60}|\\PC{0,40}", escapes in prop::sample::select(Escapes::ALL.to_vec()), version in 80_000..99_999u32) {
             let once = executed_by(&text, escapes, version);
             prop_assert_eq!(once.len(), text.len());
             prop_assert!(version > 80_000 || !depends_on_version(&once, escapes) || once == text || once.contains("/*!"));

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerState {
@@ -14,7 +14,7 @@ pub(crate) struct ServerState {
     /// `read_only` is off.
     pub is_writable: bool,
     /// `gtid_executed`.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
 }
 
 /// The error returned when two servers are writable. Choosing the server with more transactions is not safe, because an old
@@ -62,12 +62,12 @@ mod tests {
         ServerState {
             address: address.into(),
             is_writable,
-            executed: GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{executed}")).expect("a set"),
+            executed: TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{executed}")).expect("a set"),
         }
     }
 
     #[test]
-    fn the_primary_is_read_and_else_the_server_that_is_furthest() {
+    fn prefers_primary_then_most_advanced_replica() {
         for (servers, expected) in [
             ([server("a", false, "1-9"), server("b", true, "1-5")], "b"),
             ([server("a", false, "1-5"), server("b", false, "1-9")], "b"),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_leaves_a_server_that_turned_read_only_or_fell_behind_and_no_other() {
+    fn fails_over_only_from_read_only_or_lagging_server() {
         let primary = server("b", true, "1-5");
         assert!(server("a", false, "1-9").is_superseded_by(&primary));
         assert!(server("a", false, "1-4").is_superseded_by(&server("b", false, "1-5")));

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::gtid_set::{Gtid, GtidError};
+use crate::core::stream::gtid_set::{PositionError, TransactionId};
 use crate::core::stream::position::FIRST_EVENT;
 
 /// The maximum number of servers for which the last transaction is recorded. Checking each server's transaction costs one
@@ -18,17 +18,17 @@ const SERVERS_MAX: usize = 3;
 /// The last applied transaction of each of the most recent servers, with its commit time in microseconds. The newest is last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Fingerprint(Vec<(Gtid, u64)>);
+pub struct Fingerprint(Vec<(TransactionId, u64)>);
 
 impl Fingerprint {
     /// Records an applied transaction. A transaction without a commit time was not read from the log, and is ignored. For
     /// file-and-offset positions, only the start of each file and its creation time are recorded. An individual transaction could
     /// not always be checked later: once GTIDs are enabled, the server refuses to send a transaction that has no GTID.
-    pub fn record(&mut self, gtid: &Gtid, commit_us: u64) {
+    pub fn record(&mut self, gtid: &TransactionId, commit_us: u64) {
         if commit_us == 0
             || gtid
                 .source
-                .place(gtid.number)
+                .binlog_position(gtid.number)
                 .is_some_and(|place| place.offset != FIRST_EVENT)
         {
             return;
@@ -45,7 +45,7 @@ impl Fingerprint {
         later.iter().for_each(|(gtid, commit_us)| self.record(gtid, commit_us));
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Gtid, u64)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&TransactionId, u64)> {
         self.0.iter().map(|(gtid, commit_us)| (gtid, *commit_us))
     }
 }
@@ -61,28 +61,28 @@ impl fmt::Display for Fingerprint {
 }
 
 impl FromStr for Fingerprint {
-    type Err = GtidError;
+    type Err = PositionError;
 
-    fn from_str(text: &str) -> Result<Self, GtidError> {
+    fn from_str(text: &str) -> Result<Self, PositionError> {
         let mut fingerprint = Self::default();
         for entry in text.split(',').filter(|entry| !entry.is_empty()) {
             let parts = entry
                 .split_once('@')
                 .and_then(|(gtid, time)| Some((gtid, time.parse().ok()?)));
-            let (gtid, commit_us) = parts.ok_or_else(|| GtidError {
+            let (gtid, commit_us) = parts.ok_or_else(|| PositionError {
                 expected: "GTID@microseconds",
                 found: entry.to_owned(),
             })?;
-            fingerprint.record(&Gtid::parse(gtid)?, commit_us);
+            fingerprint.record(&TransactionId::parse(gtid)?, commit_us);
         }
         Ok(fingerprint)
     }
 }
 
 impl TryFrom<String> for Fingerprint {
-    type Error = GtidError;
+    type Error = PositionError;
 
-    fn try_from(text: String) -> Result<Self, GtidError> {
+    fn try_from(text: String) -> Result<Self, PositionError> {
         text.parse()
     }
 }
@@ -98,8 +98,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_transaction_of_the_most_recent_servers_is_kept_and_survives_its_text() {
-        let gtid = |server: u8, number| Gtid::parse(&format!("0000000{server}-0000-0000-0000-000000000000:{number}")).unwrap();
+    fn keeps_last_transaction_per_server_and_round_trips() {
+        let gtid =
+            |server: u8, number| TransactionId::parse(&format!("0000000{server}-0000-0000-0000-000000000000:{number}")).unwrap();
         let mut fingerprint = Fingerprint::default();
         for (server, number, commit_us) in [(1, 1, 10), (2, 1, 11), (1, 2, 12), (3, 1, 13), (4, 1, 14), (4, 2, 0)] {
             fingerprint.record(&gtid(server, number), commit_us);

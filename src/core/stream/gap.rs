@@ -3,7 +3,7 @@
 //! That happens after `SET GLOBAL gtid_purged`, and after a reset of the binary log under an open dump. Without this check the lag
 //! would grow for ever, and status could not name a cause.
 
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// Consecutive heartbeats, one a second, for which a gap must persist.
 const HEARTBEATS_MIN: u32 = 5;
@@ -11,14 +11,14 @@ const HEARTBEATS_MIN: u32 = 5;
 #[derive(Debug, Default)]
 pub(crate) struct GapDetector {
     /// The transactions that the source had executed at an earlier heartbeat, all of which the stream must deliver.
-    expected: GtidSet,
+    expected: TransactionSet,
     heartbeats: u32,
 }
 
 impl GapDetector {
     /// Processes a heartbeat, and returns the missing transactions once a gap is certain. `is_idle` means that the end of the
     /// log has not moved since the previous heartbeat.
-    pub(crate) fn observe(&mut self, executed: &GtidSet, read: &GtidSet, is_idle: bool) -> Option<GtidSet> {
+    pub(crate) fn observe(&mut self, executed: &TransactionSet, read: &TransactionSet, is_idle: bool) -> Option<TransactionSet> {
         let missing = self.expected.subtract(read);
         if missing.is_empty() {
             (self.expected, self.heartbeats) = (executed.clone(), 0);
@@ -35,14 +35,14 @@ impl GapDetector {
 mod tests {
     use super::*;
 
-    fn gap_after(executed: &str, read: &str, is_idle: bool) -> Option<GtidSet> {
-        let set = |ranges| GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{ranges}")).unwrap();
+    fn gap_after(executed: &str, read: &str, is_idle: bool) -> Option<TransactionSet> {
+        let set = |ranges| TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{ranges}")).unwrap();
         let mut detector = GapDetector::default();
         (0..20).find_map(|_| detector.observe(&set(executed), &set(read), is_idle))
     }
 
     #[test]
-    fn a_slow_stream_is_no_gap_but_an_idle_or_overtaken_one_is() {
+    fn gap_requires_idle_or_overtaken_stream() {
         assert_eq!(gap_after("1-9", "1-5", false), None);
         assert_eq!(gap_after("1-9", "1-9", true), None);
         assert_eq!(gap_after("1-9", "1-5", true).map(|missing| missing.count()), Some(4));

@@ -32,13 +32,13 @@ const LOG_NAME_BYTES_MAX: usize = 128;
 /// The text is not a valid GTID or GTID set. Nothing was changed; the user must correct the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid GTID: expected {expected}, found `{found}`")]
-pub struct GtidError {
+pub struct PositionError {
     pub expected: &'static str,
     /// The invalid text, truncated to 80 characters.
     pub found: String,
 }
 
-impl GtidError {
+impl PositionError {
     fn new(expected: &'static str, found: &str) -> Self {
         Self {
             expected,
@@ -71,7 +71,7 @@ pub enum SourceId {
 
 /// The identifier of a transaction. On a source without GTIDs, this is the binlog position at which the transaction begins.
 #[derive(Clone, Debug)]
-pub struct Gtid {
+pub struct TransactionId {
     pub source: SourceId,
     /// The transaction's sequence number, starting at 1.
     pub number: u64,
@@ -83,7 +83,7 @@ pub struct Gtid {
 /// A set of transactions, stored per source as inclusive intervals in ascending order. The intervals neither overlap nor
 /// touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GtidSet {
+pub struct TransactionSet {
     intervals: BTreeMap<SourceId, Vec<(u64, u64)>>,
 }
 
@@ -120,7 +120,7 @@ impl SourceId {
     }
 
     /// Converts a packed file-and-offset number to a binlog position. Returns `None` for the GTID forms.
-    pub(crate) fn place(&self, number: u64) -> Option<BinlogPosition> {
+    pub(crate) fn binlog_position(&self, number: u64) -> Option<BinlogPosition> {
         let Self::Log(name) = self else { return None };
         Some(BinlogPosition {
             file: format!("{name}.{:06}", number >> OFFSET_BITS),
@@ -129,7 +129,7 @@ impl SourceId {
     }
 }
 
-impl Gtid {
+impl TransactionId {
     pub fn new(source: SourceId, number: u64) -> Self {
         let padding = (0, 0);
         Self { source, number, padding }
@@ -139,7 +139,7 @@ impl Gtid {
     ///
     /// # Errors
     /// The file is not named `NAME.NUMBER` with letters, digits, `.`, `-` and `_`, or a number is out of range.
-    pub fn at(file: &str, offset: u64) -> Result<Self, GtidError> {
+    pub fn at(file: &str, offset: u64) -> Result<Self, PositionError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         let (name, digits) = file.rsplit_once('.').unwrap_or_default();
         let is_name = (1..=LOG_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain);
@@ -147,7 +147,7 @@ impl Gtid {
             Ok(index @ 1..) if is_name && index < NUMBER_MAX >> OFFSET_BITS && offset < 1 << OFFSET_BITS => {
                 Ok(Self::new(SourceId::Log(name.to_owned()), index << OFFSET_BITS | offset))
             }
-            _ => Err(GtidError::new("a binary log file such as `binlog.000003`", file)),
+            _ => Err(PositionError::new("a binary log file such as `binlog.000003`", file)),
         }
     }
 
@@ -161,24 +161,27 @@ impl Gtid {
     }
 
     /// Validates a GTID that was not parsed from text.
-    pub(crate) fn validated(self) -> Result<Self, GtidError> {
+    pub(crate) fn validated(self) -> Result<Self, PositionError> {
         let (before, after) = self.padding;
         if before >= self.number || self.number.saturating_add(after) > NUMBER_MAX {
-            return Err(GtidError::new("a number from 1 to 9223372036854775806", &self.to_string()));
+            return Err(PositionError::new(
+                "a number from 1 to 9223372036854775806",
+                &self.to_string(),
+            ));
         }
         if self.source.heap_bytes() > 0 && Self::parse(&self.to_string())? != self {
-            return Err(GtidError::new("a valid tag or file name", &self.to_string()));
+            return Err(PositionError::new("a valid tag or file name", &self.to_string()));
         }
         Ok(self)
     }
 
     /// Parses a transaction identifier in any of the three forms, including the `+BEFORE+AFTER` suffix in which its padding
     /// is serialized.
-    pub fn parse(text: &str) -> Result<Self, GtidError> {
+    pub fn parse(text: &str) -> Result<Self, PositionError> {
         if let Some((own, padding)) = text.split_once('+') {
             let numbers = padding.split_once('+');
             let padding = numbers.and_then(|(before, after)| Some((before.parse().ok()?, after.parse().ok()?)));
-            let padding = padding.ok_or_else(|| GtidError::new("two numbers after `+`", text))?;
+            let padding = padding.ok_or_else(|| PositionError::new("two numbers after `+`", text))?;
             return Self {
                 padding,
                 ..Self::parse(own)?
@@ -187,57 +190,57 @@ impl Gtid {
         }
         match Vec::from_iter(text.split(':').map(str::trim))[..] {
             [file, offset] if file.contains('.') => Self::at(file, parse_number(offset)?),
-            [uuid, number] => Self::of_server(uuid, String::new(), number),
-            [uuid, tag, number] => Self::of_server(uuid, parse_tag(tag)?, number),
-            [whole] => Self::of_domain(whole),
-            _ => Err(GtidError::new(FORMS, text)),
+            [uuid, number] => Self::from_server(uuid, String::new(), number),
+            [uuid, tag, number] => Self::from_server(uuid, parse_tag(tag)?, number),
+            [whole] => Self::from_domain(whole),
+            _ => Err(PositionError::new(FORMS, text)),
         }
     }
 
-    fn of_server(uuid: &str, tag: String, number: &str) -> Result<Self, GtidError> {
+    fn from_server(uuid: &str, tag: String, number: &str) -> Result<Self, PositionError> {
         let uuid = parse_uuid(uuid)?;
         Ok(Self::new(SourceId::Server { uuid, tag }, parse_number(number)?))
     }
 
-    fn of_domain(text: &str) -> Result<Self, GtidError> {
+    fn from_domain(text: &str) -> Result<Self, PositionError> {
         if let [domain, server_id, number] = Vec::from_iter(text.split('-'))[..]
             && let (Ok(domain), Ok(server_id)) = (domain.parse(), server_id.parse())
         {
             return Ok(Self::new(SourceId::Domain { domain, server_id }, parse_number(number)?));
         }
-        Err(GtidError::new(FORMS, text))
+        Err(PositionError::new(FORMS, text))
     }
 }
 
-impl PartialEq for Gtid {
+impl PartialEq for TransactionId {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number && self.source == other.source
     }
 }
 
-impl Eq for Gtid {}
+impl Eq for TransactionId {}
 
-impl PartialOrd for Gtid {
+impl PartialOrd for TransactionId {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Gtid {
+impl Ord for TransactionId {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (&self.source, self.number).cmp(&(&other.source, other.number))
     }
 }
 
-impl Hash for Gtid {
+impl Hash for TransactionId {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.source, self.number).hash(state);
     }
 }
 
-impl GtidSet {
+impl TransactionSet {
     /// Parses the server's text form. White space is allowed around every part, and an empty string is the empty set.
-    pub fn parse(text: &str) -> Result<Self, GtidError> {
+    pub fn parse(text: &str) -> Result<Self, PositionError> {
         let mut set = Self::default();
         for source in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             match source.split_once(':') {
@@ -251,31 +254,31 @@ impl GtidSet {
     /// Returns the set that covers the whole binary log before `place`.
     ///
     /// # Errors
-    /// As [`Gtid::at`].
-    pub fn before(place: &BinlogPosition) -> Result<Self, GtidError> {
-        let (mut set, end) = (Self::default(), Gtid::at(&place.file, place.offset)?);
+    /// As [`TransactionId::at`].
+    pub fn before(place: &BinlogPosition) -> Result<Self, PositionError> {
+        let (mut set, end) = (Self::default(), TransactionId::at(&place.file, place.offset)?);
         set.add_interval(&end.source, 1, end.number - 1);
         Ok(set)
     }
 
     /// Reads one interval of MariaDB's form or of the file form.
-    fn parse_range(&mut self, text: &str) -> Result<(), GtidError> {
+    fn parse_range(&mut self, text: &str) -> Result<(), PositionError> {
         let (head, tail) = text.split_once("..").map_or((text, None), |(head, tail)| (head, Some(tail)));
-        let Gtid { source, number, .. } = Gtid::parse(head)?;
+        let TransactionId { source, number, .. } = TransactionId::parse(head)?;
         let (first, last) = match (source.form(), tail) {
             (PositionForm::File, None) => (1, number - 1),
-            (PositionForm::File, Some(end)) => (number, Gtid::parse(end)?.number - 1),
+            (PositionForm::File, Some(end)) => (number, TransactionId::parse(end)?.number - 1),
             (_, None) => (1, number),
             (_, Some(last)) => (number, parse_number(last)?),
         };
         if first > last {
-            return Err(GtidError::new("an interval in ascending order", text));
+            return Err(PositionError::new("an interval in ascending order", text));
         }
         self.add_interval(&source, first, last);
         Ok(())
     }
 
-    fn parse_server(&mut self, text: &str) -> Result<(), GtidError> {
+    fn parse_server(&mut self, text: &str) -> Result<(), PositionError> {
         let mut parts = text.split(':').map(str::trim);
         let (uuid, tag) = (parse_uuid(parts.next().unwrap_or_default())?, String::new());
         let mut source = SourceId::Server { uuid, tag };
@@ -285,7 +288,7 @@ impl GtidSet {
                 let (first, last) = part.split_once('-').unwrap_or((part, part));
                 let (first, last) = (parse_number(first)?, parse_number(last)?);
                 if first > last {
-                    return Err(GtidError::new("an interval in ascending order", part));
+                    return Err(PositionError::new("an interval in ascending order", part));
                 }
                 self.add_interval(&source, first, last);
                 has_interval = true;
@@ -298,12 +301,12 @@ impl GtidSet {
         if has_interval {
             Ok(())
         } else {
-            Err(GtidError::new("an interval after the UUID and after each tag", text))
+            Err(PositionError::new("an interval after the UUID and after each tag", text))
         }
     }
 
     /// Adds one transaction with its padding. Returns false if the set already contained the transaction.
-    pub fn add(&mut self, gtid: &Gtid) -> bool {
+    pub fn add(&mut self, gtid: &TransactionId) -> bool {
         let (first, last) = (gtid.number - gtid.padding.0, gtid.number + gtid.padding.1);
         // Fast path: in a stream, every transaction has the next number of a known source, which needs no search and no
         // allocation.
@@ -321,7 +324,7 @@ impl GtidSet {
 
     /// Extends the padding of `gtid` backward, so that it adjoins the closest lower number in this set. The set must not
     /// contain `gtid`.
-    pub(crate) fn pad(&self, gtid: &mut Gtid) {
+    pub(crate) fn pad(&self, gtid: &mut TransactionId) {
         let intervals = self.intervals.get(&gtid.source).map_or(&[][..], Vec::as_slice);
         let earlier = &intervals[..intervals.partition_point(|known| known.1 < gtid.number)];
         gtid.padding.0 = gtid.number - 1 - earlier.last().map_or(0, |known| known.1);
@@ -345,7 +348,7 @@ impl GtidSet {
         intervals.splice(from..to, [merged]);
     }
 
-    pub fn contains(&self, gtid: &Gtid) -> bool {
+    pub fn contains(&self, gtid: &TransactionId) -> bool {
         self.intervals.get(&gtid.source).is_some_and(|intervals| {
             let at = intervals.partition_point(|known| known.1 < gtid.number);
             intervals.get(at).is_some_and(|known| known.0 <= gtid.number)
@@ -388,7 +391,7 @@ impl GtidSet {
 
     /// Returns only the transactions that use this position form. A set can mix several forms.
     #[must_use]
-    pub(crate) fn of_form(&self, form: PositionForm) -> Self {
+    pub(crate) fn filter_form(&self, form: PositionForm) -> Self {
         let mut part = self.clone();
         part.intervals.retain(|source, _| source.form() == form);
         part
@@ -397,7 +400,7 @@ impl GtidSet {
     /// Returns the transactions that can be compared with `other`: those in the file form if `other` uses that form, and those in
     /// the GTID forms otherwise. Returns `None` if there are no such transactions and `other` is not empty.
     pub(crate) fn comparable_with(&self, other: &Self) -> Option<Self> {
-        let file = self.of_form(PositionForm::File);
+        let file = self.filter_form(PositionForm::File);
         let part = if other.form() == Some(PositionForm::File) {
             file
         } else {
@@ -413,7 +416,7 @@ impl GtidSet {
     }
 
     /// Describes the set for use in a message, such as "3 transactions (UUID:5-7)".
-    pub(crate) fn described(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.transactions() {
             Some(1) => format!("1 transaction ({self})"),
             Some(count) => format!("{count} transactions ({self})"),
@@ -438,10 +441,10 @@ impl GtidSet {
     }
 
     /// Iterates over the single transactions, of which there may be billions.
-    pub fn iter(&self) -> impl Iterator<Item = Gtid> {
+    pub fn iter(&self) -> impl Iterator<Item = TransactionId> {
         self.sources().flat_map(|(source, intervals)| {
             let numbers = intervals.iter().flat_map(|(first, last)| *first..=*last);
-            numbers.map(|number| Gtid::new(source.clone(), number))
+            numbers.map(|number| TransactionId::new(source.clone(), number))
         })
     }
 }
@@ -468,8 +471,8 @@ fn subtract_intervals(intervals: &[(u64, u64)], holes: &[(u64, u64)]) -> Vec<(u6
     left
 }
 
-fn parse_uuid(text: &str) -> Result<[u8; 16], GtidError> {
-    let wrong = || GtidError::new("a UUID of 32 hexadecimal digits", text);
+fn parse_uuid(text: &str) -> Result<[u8; 16], PositionError> {
+    let wrong = || PositionError::new("a UUID of 32 hexadecimal digits", text);
     let mut uuid = [0; 16];
     let mut digits = text.bytes().filter(|byte| *byte != b'-');
     for byte in &mut uuid {
@@ -486,19 +489,19 @@ fn parse_uuid(text: &str) -> Result<[u8; 16], GtidError> {
     if digits.next().is_none() { Ok(uuid) } else { Err(wrong()) }
 }
 
-fn parse_tag(text: &str) -> Result<String, GtidError> {
+fn parse_tag(text: &str) -> Result<String, PositionError> {
     let starts = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     let is_word = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if starts && is_word && text.len() <= TAG_CHARACTERS_MAX {
         Ok(text.to_ascii_lowercase())
     } else {
-        Err(GtidError::new("a tag of letters, digits and `_`", text))
+        Err(PositionError::new("a tag of letters, digits and `_`", text))
     }
 }
 
-fn parse_number(text: &str) -> Result<u64, GtidError> {
+fn parse_number(text: &str) -> Result<u64, PositionError> {
     let number = text.trim().parse().ok().filter(|number| (1..=NUMBER_MAX).contains(number));
-    number.ok_or_else(|| GtidError::new("a number from 1 to 9223372036854775806", text))
+    number.ok_or_else(|| PositionError::new("a number from 1 to 9223372036854775806", text))
 }
 
 fn fmt_uuid(uuid: &[u8; 16], f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -527,14 +530,14 @@ impl fmt::Display for SourceId {
 }
 
 fn fmt_number(source: &SourceId, number: u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    match source.place(number) {
+    match source.binlog_position(number) {
         Some(BinlogPosition { file, offset }) => write!(f, "{file}:{offset}"),
         None if source.form() == PositionForm::Domains => write!(f, "{source}-{number}"),
         None => write!(f, "{source}:{number}"),
     }
 }
 
-impl fmt::Display for Gtid {
+impl fmt::Display for TransactionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt_number(&self.source, self.number, f)
     }
@@ -553,7 +556,7 @@ fn fmt_range(source: &SourceId, (first, last): (u64, u64), f: &mut fmt::Formatte
     }
 }
 
-impl fmt::Display for GtidSet {
+impl fmt::Display for TransactionSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut server, mut separator) = (None, "");
         for (source, intervals) in &self.intervals {
@@ -583,7 +586,7 @@ impl fmt::Display for GtidSet {
     }
 }
 
-impl Serialize for Gtid {
+impl Serialize for TransactionId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.padding {
             (0, 0) => serializer.collect_str(self),
@@ -592,14 +595,14 @@ impl Serialize for Gtid {
     }
 }
 
-impl Serialize for GtidSet {
+impl Serialize for TransactionSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl FromIterator<Gtid> for GtidSet {
-    fn from_iter<I: IntoIterator<Item = Gtid>>(gtids: I) -> Self {
+impl FromIterator<TransactionId> for TransactionSet {
+    fn from_iter<I: IntoIterator<Item = TransactionId>>(gtids: I) -> Self {
         let mut set = Self::default();
         for gtid in gtids {
             set.add(&gtid);
@@ -611,8 +614,8 @@ impl FromIterator<Gtid> for GtidSet {
 macro_rules! text_serde {
     ($($name:ident),*) => {$(
         impl std::str::FromStr for $name {
-            type Err = GtidError;
-            fn from_str(text: &str) -> Result<Self, GtidError> {
+            type Err = PositionError;
+            fn from_str(text: &str) -> Result<Self, PositionError> {
                 Self::parse(text)
             }
         }
@@ -626,7 +629,7 @@ macro_rules! text_serde {
     )*};
 }
 
-text_serde!(Gtid, GtidSet);
+text_serde!(TransactionId, TransactionSet);
 
 #[cfg(test)]
 mod tests {
@@ -639,12 +642,12 @@ mod tests {
     const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
     const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-    fn set(text: &str) -> GtidSet {
-        GtidSet::parse(text).unwrap()
+    fn set(text: &str) -> TransactionSet {
+        TransactionSet::parse(text).unwrap()
     }
 
     #[test]
-    fn the_server_text_is_read_and_printed_in_canonical_form() {
+    fn server_text_is_canonicalized() {
         assert_eq!(set("").to_string(), "");
         assert_eq!(
             set(&format!(" {} : 3 : 1-2,\n{B}:7", A.to_uppercase())).to_string(),
@@ -657,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_set_is_refused_with_what_was_found() {
+    fn parse_error_quotes_invalid_text() {
         for text in [
             A,
             "x:1",
@@ -667,18 +670,18 @@ mod tests {
             &format!("{A}:1:t-g:2"),
             &format!("{A}:9223372036854775807"),
         ] {
-            let error = GtidSet::parse(text).unwrap_err();
+            let error = TransactionSet::parse(text).unwrap_err();
             assert!(error.to_string().contains("expected"), "{error}");
         }
     }
 
     #[test]
-    fn a_gtid_keeps_its_tag_through_text_and_json() {
+    fn gtid_keeps_its_tag_through_text_and_json() {
         for text in [format!("{A}:17"), format!("{A}:mytag:17")] {
-            let gtid = Gtid::parse(&text).unwrap();
+            let gtid = TransactionId::parse(&text).unwrap();
             assert_eq!(gtid.to_string(), text);
             assert_eq!(
-                serde_json::from_str::<Gtid>(&serde_json::to_string(&gtid).unwrap()).unwrap(),
+                serde_json::from_str::<TransactionId>(&serde_json::to_string(&gtid).unwrap()).unwrap(),
                 gtid
             );
         }
@@ -689,11 +692,11 @@ mod tests {
     }
 
     #[test]
-    fn adding_twice_is_noticed() {
+    fn add_detects_duplicate() {
         let mut all = set(&format!("{A}:1-5"));
-        assert!(!all.add(&Gtid::parse(&format!("{A}:3")).unwrap()));
-        assert!(all.add(&Gtid::parse(&format!("{A}:t:3")).unwrap()));
-        assert!(all.add(&Gtid::parse(&format!("{A}:6")).unwrap()));
+        assert!(!all.add(&TransactionId::parse(&format!("{A}:3")).unwrap()));
+        assert!(all.add(&TransactionId::parse(&format!("{A}:t:3")).unwrap()));
+        assert!(all.add(&TransactionId::parse(&format!("{A}:6")).unwrap()));
         assert_eq!((all.to_string(), all.count()), (format!("{A}:1-6:t:3"), 7));
     }
 
@@ -703,12 +706,12 @@ mod tests {
         [([7; 16], ""), ([7; 16], "t"), ([9; 16], "")].map(|(uuid, tag)| SourceId::Server { uuid, tag: tag.into() })
     }
 
-    fn gtid(element: (u8, u64)) -> Gtid {
-        Gtid::new(sources()[usize::from(element.0)].clone(), element.1)
+    fn gtid(element: (u8, u64)) -> TransactionId {
+        TransactionId::new(sources()[usize::from(element.0)].clone(), element.1)
     }
 
-    fn of(naive: &Naive) -> GtidSet {
-        naive.iter().fold(GtidSet::default(), |mut all, element| {
+    fn of(naive: &Naive) -> TransactionSet {
+        naive.iter().fold(TransactionSet::default(), |mut all, element| {
             all.add(&gtid(*element));
             all
         })
@@ -720,7 +723,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sets_obey_the_laws_of_sets(a in naive(), b in naive(), order in prop::collection::vec((0u8..3, 1u64..40), 0..80)) {
+        fn operations_obey_set_algebra(a in naive(), b in naive(), order in prop::collection::vec((0u8..3, 1u64..40), 0..80)) {
             let (sa, sb) = (of(&a), of(&b));
             let mut union = sa.clone();
             union.union(&sb);
@@ -730,7 +733,7 @@ mod tests {
             prop_assert_eq!(sa.count(), a.len() as u64);
             prop_assert_eq!(sa.is_empty(), a.is_empty());
             prop_assert_eq!(&set(&union.to_string()), &union);
-            let (mut seen, mut model) = (GtidSet::default(), Naive::new());
+            let (mut seen, mut model) = (TransactionSet::default(), Naive::new());
             for element in order {
                 prop_assert_eq!(seen.contains(&gtid(element)), model.contains(&element));
                 prop_assert_eq!(seen.add(&gtid(element)), model.insert(element));
@@ -742,14 +745,14 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_an_answer_not_a_panic(text in "\\PC{0,60}") {
-            let _ = GtidSet::parse(&text);
-            let _ = Gtid::parse(&text);
+        fn arbitrary_text_never_panics(text in "\\PC{0,60}") {
+            let _ = TransactionSet::parse(&text);
+            let _ = TransactionId::parse(&text);
         }
     }
 
     #[test]
-    fn the_other_forms_are_read_and_printed_as_their_servers_name_them() {
+    fn parses_and_prints_mariadb_and_file_positions() {
         for text in [
             "0-1-7",
             "0-1-7,0-1-9..12,0-2-8,7-1-1",
@@ -770,13 +773,13 @@ mod tests {
             "b.x:4",
             "b.000001:999999999999999",
         ] {
-            assert!(GtidSet::parse(text).is_err(), "{text}");
+            assert!(TransactionSet::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn padding_joins_transactions_into_one_interval_and_survives_serialisation() {
-        let (mut applied, mut next) = (set("b.000001:900"), Gtid::at("b.000002", 157).unwrap());
+    fn padding_joins_intervals_and_round_trips() {
+        let (mut applied, mut next) = (set("b.000001:900"), TransactionId::at("b.000002", 157).unwrap());
         applied.pad(&mut next);
         let (file, offset) = ("b.000002".to_owned(), 400);
         next.end_at(&BinlogPosition { file, offset });
@@ -786,31 +789,31 @@ mod tests {
     }
 
     #[test]
-    fn each_form_is_printed_as_it_was_read() {
+    fn every_form_round_trips() {
         for text in [
             "0-1-7",
             "0-1-7,0-1-9..12,3-2-1",
             "binlog.000003:990",
             "binlog.000003:157,binlog.000003:990..binlog.000004:4",
         ] {
-            assert_eq!(GtidSet::parse(text).unwrap().to_string(), text);
+            assert_eq!(TransactionSet::parse(text).unwrap().to_string(), text);
         }
         for text in ["0-1", "0-1-9..8", "binlog:4", "binlog.000000:4", "../binlog.000001:4"] {
-            assert!(GtidSet::parse(text).is_err(), "{text}");
+            assert!(TransactionSet::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn padded_transactions_of_the_file_form_leave_no_holes() {
+    fn padded_file_positions_leave_no_gaps() {
         let place = |file: &str, offset| BinlogPosition {
             file: file.into(),
             offset,
         };
-        let mut applied = GtidSet::before(&place("binlog.000001", 500)).unwrap();
-        let mut next = Gtid::at("binlog.000002", 157).unwrap();
+        let mut applied = TransactionSet::before(&place("binlog.000001", 500)).unwrap();
+        let mut next = TransactionId::at("binlog.000002", 157).unwrap();
         applied.pad(&mut next);
         next.end_at(&place("binlog.000002", 400));
-        let sent: Gtid = serde_json::from_str(&serde_json::to_string(&next).unwrap()).unwrap();
+        let sent: TransactionId = serde_json::from_str(&serde_json::to_string(&next).unwrap()).unwrap();
         assert!(applied.add(&sent) && !applied.add(&sent));
         assert_eq!(applied.to_string(), "binlog.000002:400");
     }

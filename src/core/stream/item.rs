@@ -1,6 +1,6 @@
 //! The ordered sequence of items that the source task sends (docs/algorithms/copy.md).
 //!
-//! Produced by the reader and the merger, sent by `wire::batch`, and grouped by `core::apply::group`. The sink applies items in
+//! Produced by the reader and the interleaver, sent by `wire::batch`, and grouped by `core::apply::group`. The sink applies items in
 //! this order and never compares keys with cursors.
 
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
@@ -19,7 +19,7 @@ use crate::core::table::schema::{SchemaId, TableSchema};
 /// A transaction, or one part of a large transaction. The parts of a transaction are consecutive in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnPart {
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     pub is_first: bool,
     /// Whether this is the last part, with which the transaction commits.
     pub is_last: bool,
@@ -30,19 +30,19 @@ pub struct TxnPart {
     /// The changes in scope, in order. Empty if the filter removed them all.
     pub changes: Vec<Change>,
     /// The XA PREPARE that this transaction commits or rolls back. The two are always applied together (docs/algorithms/xa.md).
-    pub prepared: Option<Gtid>,
+    pub prepared: Option<TransactionId>,
     /// The servers that the transaction passed through before the source. Set in the last part.
     pub origin: Origin,
     /// The target's transactions that the source had already applied when this transaction was committed. `None` unless the
     /// job has a `reverse_job` that has started.
-    pub acknowledged: Option<Arc<GtidSet>>,
+    pub acknowledged: Option<Arc<TransactionSet>>,
     /// Who wrote the transaction, and the binlog location of each change. `None` unless the sink publishes these details.
     pub details: Option<Box<LogDetails>>,
 }
 
 impl TxnPart {
     /// Returns a single-part transaction of local origin, with no commit time or binlog position.
-    pub(crate) fn whole(gtid: Gtid, changes: Vec<Change>) -> Self {
+    pub(crate) fn whole(gtid: TransactionId, changes: Vec<Change>) -> Self {
         Self {
             details: None,
             acknowledged: None,

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// The lag in milliseconds from which a job counts as behind. A job with less lag is never reported as stalled, bottlenecked
 /// or at risk of a binlog purge. The value is a guess: five heartbeat intervals.
@@ -23,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 struct Heartbeat {
     /// The transactions that the source had executed.
-    executed: GtidSet,
+    executed: TransactionSet,
     source_now_us: u64,
     /// When the heartbeat arrived, by the local clock.
     at: Duration,
@@ -56,7 +56,7 @@ impl LagClock {
     }
 
     /// Records a heartbeat: the transactions that the source had executed at `source_now_us`. `applied` is the target's set.
-    pub(crate) fn heartbeat(&mut self, executed: GtidSet, source_now_us: u64, applied: &GtidSet, now: Duration) {
+    pub(crate) fn heartbeat(&mut self, executed: TransactionSet, source_now_us: u64, applied: &TransactionSet, now: Duration) {
         let is_reached = executed.is_subset_of(applied);
         if is_reached {
             self.level_us = Some(source_now_us);
@@ -79,7 +79,7 @@ impl LagClock {
     }
 
     /// Records that the oldest `transactions` received transactions are finished. `applied` is the target's set now.
-    pub(crate) fn applied(&mut self, transactions: usize, applied: &GtidSet, now: Duration) {
+    pub(crate) fn applied(&mut self, transactions: usize, applied: &TransactionSet, now: Duration) {
         let mut done = self.pending_us.drain(..transactions.min(self.pending_us.len()));
         self.level_us = done.next_back().filter(|us| *us > 0).or(self.level_us);
         self.still_since = self.still_since.map(|_| now);
@@ -147,8 +147,8 @@ fn as_ms(time: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    fn set(last: u64) -> GtidSet {
-        GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).expect("a valid set")
+    fn set(last: u64) -> TransactionSet {
+        TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).expect("a valid set")
     }
 
     const fn s(n: u64) -> Duration {
@@ -156,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_fails_does_not_reset_the_lag() {
+    fn failed_retry_does_not_reset_lag() {
         let (executed, second) = (
-            GtidSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1").unwrap(),
+            TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1").unwrap(),
             Duration::from_secs(1),
         );
         let mut clock = LagClock::inheriting(Some(25 * second));
-        clock.heartbeat(executed, 100_000_000, &GtidSet::default(), second);
+        clock.heartbeat(executed, 100_000_000, &TransactionSet::default(), second);
         assert_eq!(clock.lag_ms(second), Some(26_000));
         clock.received(76_000_000);
         clock.forget_received();
@@ -170,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_lag_before_the_first_heartbeat() {
+    fn lag_is_unknown_before_first_heartbeat() {
         assert_eq!(LagClock::default().lag_ms(s(9)), None);
         assert!(!LagClock::default().is_caught_up(s(9)));
     }
 
     #[test]
-    fn an_idle_source_with_heartbeats_has_lag_zero_for_ever() {
+    fn idle_source_has_zero_lag() {
         let mut clock = LagClock::default();
         for second in 0..100 {
             clock.heartbeat(set(5), 1_000_000 * (second + 7_000), &set(5), s(second));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_grows_when_the_source_reads_nothing_though_it_has_more() {
+    fn lag_grows_when_reader_is_stuck() {
         let mut clock = LagClock::default();
         clock.heartbeat(set(5), 10_000_000, &set(5), s(0));
         clock.heartbeat(set(9), 11_000_000, &set(5), s(1));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_grows_from_the_last_heartbeat_after_three_seconds_of_silence() {
+    fn lag_grows_after_heartbeats_stop() {
         let mut clock = LagClock::default();
         clock.heartbeat(set(5), 10_000_000, &set(5), s(0));
         assert_eq!(clock.lag_ms(Duration::from_millis(2900)), Some(0));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_of_the_two_hosts_never_meet() {
+    fn lag_is_independent_of_clock_skew() {
         let offset_us = 86_400_000_000;
         let mut ahead = LagClock::default();
         let mut behind = LagClock::default();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn e7_the_lag_survives_the_loss_of_a_stream() {
+    fn lag_survives_stream_loss() {
         let mut clock = LagClock::default();
         clock.heartbeat(set(1), 5_000_000, &set(1), s(0));
         clock.received(1_000);
@@ -243,7 +243,7 @@ mod tests {
     /// On a slow link, every heartbeat reports transactions that have not arrived yet, although the target has applied
     /// everything that it received.
     #[test]
-    fn a_link_that_is_four_seconds_behind_has_a_lag_of_four_seconds() {
+    fn link_delay_counts_as_lag() {
         let mut clock = LagClock::default();
         for second in 1..100_u64 {
             let arrived = second.saturating_sub(4);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stuck_target_has_a_lag_though_the_source_sets_its_clock_back() {
+    fn lag_survives_source_clock_rollback() {
         let mut clock = LagClock::default();
         clock.heartbeat(set(5), 7_200_000_000, &set(5), s(0));
         for second in 1..10 {

@@ -1,7 +1,7 @@
 //! Binlog metadata of a transaction: who wrote it, and the location of each row.
 //!
 //! Only a sink that publishes this metadata requests it; Kafka's record formats have fields for it. It is read by
-//! `mysql::source::binlog::details`, joined with the changes by `mysql::stages::merger`, and sent in `TxnPart::details`.
+//! `mysql::source::binlog::details`, joined with the changes by `mysql::stages::interleaver`, and sent in `TxnPart::details`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub struct LogAuthor {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RowPlace {
+pub struct RowLocation {
     /// The file offset of the rows event that contains the row. For a compressed or XA transaction, this is the offset of the
     /// event that commits the transaction.
     pub offset: u64,
@@ -26,7 +26,7 @@ pub struct RowPlace {
     pub query: Option<Arc<str>>,
 }
 
-impl RowPlace {
+impl RowLocation {
     pub fn query_bytes(&self) -> usize {
         self.query.as_deref().map_or(0, str::len)
     }
@@ -38,12 +38,12 @@ pub struct LogDetails {
     /// The number in the transaction's XID event. `None` if there is no such event, or it has not been read yet.
     pub xid: Option<u64>,
     /// One element for each change of the part.
-    pub places: Vec<RowPlace>,
+    pub places: Vec<RowLocation>,
 }
 
 impl LogDetails {
     /// Returns the row locations, grouped into one slice per statement.
-    pub fn statements(&self) -> impl Iterator<Item = &[RowPlace]> {
+    pub fn statements(&self) -> impl Iterator<Item = &[RowLocation]> {
         self.places
             .chunk_by(|one, next| one.query.as_ref().map(Arc::as_ptr) == next.query.as_ref().map(Arc::as_ptr))
     }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::gtid_set::{Gtid, GtidSet, PositionForm, SourceId};
+use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 
 /// Where the first event of every binary log file begins.
 pub(crate) const FIRST_EVENT: u64 = 4;
@@ -15,33 +15,33 @@ pub(crate) const FIRST_EVENT: u64 = 4;
 /// transactions that are prepared but not yet resolved leave gaps in the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Position(GtidSet);
+pub struct Position(TransactionSet);
 
 /// A position in the form that a dump request uses. Except with `Gtids`, the server may also send transactions that the position
 /// already includes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DumpStart {
-    Gtids(GtidSet),
+    Gtids(TransactionSet),
     /// For each MariaDB replication domain, the server ID and the sequence number after which the dump continues.
     Domains(BTreeMap<u32, (u32, u64)>),
     File(BinlogPosition),
 }
 
 impl Position {
-    pub fn gtids(&self) -> &GtidSet {
+    pub fn gtids(&self) -> &TransactionSet {
         &self.0
     }
 
-    pub fn contains(&self, gtid: &Gtid) -> bool {
+    pub fn contains(&self, gtid: &TransactionId) -> bool {
         self.0.contains(gtid)
     }
 
     /// Adds one transaction. Returns false if the position already included it.
-    pub fn add(&mut self, gtid: &Gtid) -> bool {
+    pub fn add(&mut self, gtid: &TransactionId) -> bool {
         self.0.add(gtid)
     }
 
-    pub fn union(&mut self, transactions: &GtidSet) {
+    pub fn union(&mut self, transactions: &TransactionSet) {
         self.0.union(transactions);
     }
 }
@@ -49,14 +49,14 @@ impl Position {
 impl DumpStart {
     /// Returns a dump start at or before the first transaction that is missing from `received`. For MariaDB GTIDs, the caller
     /// must validate the result with `precedes`.
-    pub(crate) fn of(received: &GtidSet, form: PositionForm) -> Self {
+    pub(crate) fn of(received: &TransactionSet, form: PositionForm) -> Self {
         let unbroken_until = |intervals: &[(u64, u64)]| if intervals[0].0 == 1 { intervals[0].1 } else { 0 };
         match form {
             PositionForm::Gtids => Self::Gtids(received.clone()),
             PositionForm::File => {
                 let mut places = received
                     .sources()
-                    .filter_map(|(log, intervals)| log.place(unbroken_until(intervals) + 1));
+                    .filter_map(|(log, intervals)| log.binlog_position(unbroken_until(intervals) + 1));
                 let mut place = places.next().unwrap_or_default();
                 // The dump request has only 32 bits for the offset, so start from the beginning of the file if the offset is
                 // larger.
@@ -83,7 +83,7 @@ impl DumpStart {
     /// Whether a dump from this start is certain to include all of `missing`. A MariaDB GTID set does not record the order in
     /// which the servers of a domain wrote. In each domain, a transaction is therefore only certain to be included if it
     /// comes from the same server as the start and has a higher sequence number.
-    pub(crate) fn precedes(&self, missing: &GtidSet) -> bool {
+    pub(crate) fn precedes(&self, missing: &TransactionSet) -> bool {
         let Self::Domains(last) = self else { return true };
         missing.sources().all(|(source, intervals)| match source {
             SourceId::Domain { domain, server_id } => last
@@ -95,20 +95,20 @@ impl DumpStart {
 
     /// Returns a dump start from which the server sends `gtid` and as few other transactions as possible. `executed` is the
     /// server's executed set.
-    pub(crate) fn at(gtid: &Gtid, executed: &GtidSet) -> Self {
-        let others = executed.subtract(&GtidSet::from_iter([gtid.clone()]));
+    pub(crate) fn at(gtid: &TransactionId, executed: &TransactionSet) -> Self {
+        let others = executed.subtract(&TransactionSet::from_iter([gtid.clone()]));
         match (&gtid.source, Self::of(executed, gtid.source.form())) {
             (SourceId::Domain { domain, server_id }, Self::Domains(mut domains)) => {
                 domains.insert(*domain, (*server_id, gtid.number - 1));
                 Self::Domains(domains)
             }
-            (source, _) => source.place(gtid.number).map_or(Self::Gtids(others), Self::File),
+            (source, _) => source.binlog_position(gtid.number).map_or(Self::Gtids(others), Self::File),
         }
     }
 }
 
-impl From<GtidSet> for Position {
-    fn from(set: GtidSet) -> Self {
+impl From<TransactionSet> for Position {
+    fn from(set: TransactionSet) -> Self {
         Self(set)
     }
 }
@@ -146,20 +146,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_is_stored_as_the_text_of_its_source() {
+    fn position_serializes_as_source_text() {
         let text = "\"11111111-1111-1111-1111-111111111111:1-7:9\"";
         let position: Position = serde_json::from_str(text).unwrap();
         assert_eq!(
             position,
-            Position::from(GtidSet::parse("11111111-1111-1111-1111-111111111111:1-7:9").unwrap())
+            Position::from(TransactionSet::parse("11111111-1111-1111-1111-111111111111:1-7:9").unwrap())
         );
         assert_eq!(serde_json::to_string(&position).unwrap(), text);
     }
 
     #[test]
-    fn a_dump_begins_at_the_first_hole_or_after_the_latest_transaction() {
+    fn dump_starts_at_first_gap_or_end() {
         let start = |text: &str| {
-            let set = GtidSet::parse(text).unwrap();
+            let set = TransactionSet::parse(text).unwrap();
             DumpStart::of(&set, set.form().unwrap())
         };
         let place = |offset| {
@@ -175,7 +175,7 @@ mod tests {
             start("0-1-7,0-2-9,3-1-2"),
             DumpStart::Domains([(0, (2, 9)), (3, (1, 2))].into())
         );
-        let precedes = |received: &str, missing: &str| start(received).precedes(&GtidSet::parse(missing).unwrap());
+        let precedes = |received: &str, missing: &str| start(received).precedes(&TransactionSet::parse(missing).unwrap());
         assert!(precedes("0-1-4,0-1-6..7", "0-1-5..5") && precedes("0-1-7,0-2-9", "0-2-10..12"));
         assert!(!precedes("0-1-102,0-2-50", "0-2-51..101") && !precedes("0-1-4,0-1-6..7,0-2-9", "0-1-5..5"));
     }

@@ -10,7 +10,7 @@ use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{TableName, TableSchema};
 
@@ -40,18 +40,18 @@ pub struct Progress {
     pub scope: Option<Box<JobScope>>,
     /// `TxnPart::acknowledged` of the last transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub acknowledged: Option<GtidSet>,
+    pub acknowledged: Option<TransactionSet>,
     /// The scope that the job now requests. Set only when a sink sends progress to its source; `None` if the scope is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_scope: Option<Box<JobScope>>,
     /// Transactions that the target has committed only in part. The source must send them again with the same changes, so the
     /// scope cannot change until they are complete.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
-    pub unfinished: GtidSet,
+    pub unfinished: TransactionSet,
     /// Transactions that an operator skipped; the source does not read their rows. Set only when a sink sends progress to its
     /// source.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
-    pub skips: GtidSet,
+    pub skips: TransactionSet,
     /// `server_uuid` of the target. Set only when a sink sends progress to its source.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target_uuid: String,
@@ -97,14 +97,14 @@ pub struct CopyRow {
     /// The transactions that the source had executed when this table's definition was read and its copy started. Their changes to
     /// the table are ignored, because the copy already includes them. Empty for a table that existed when the job started.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
-    pub since: GtidSet,
+    pub since: TransactionSet,
     /// What happens to the rows that the target table already had.
     #[serde(default, skip_serializing_if = "OldRows::is_none")]
     pub old_rows: OldRows,
 }
 
 impl CopyRow {
-    pub fn begun(table: TableName, rows_estimate: Option<u64>) -> Self {
+    pub fn started(table: TableName, rows_estimate: Option<u64>) -> Self {
         Self {
             table,
             cursor: None,
@@ -112,7 +112,7 @@ impl CopyRow {
             rows_estimate,
             is_done: false,
             lacks_indexes: false,
-            since: GtidSet::default(),
+            since: TransactionSet::default(),
             old_rows: OldRows::None,
         }
     }
@@ -142,12 +142,12 @@ impl OldRows {
     }
 
     /// Whether the old rows are still present while chunks are written.
-    pub fn are_met(self) -> bool {
+    pub fn are_present(self) -> bool {
         self == Self::Merged
     }
 
     /// Whether the table must be emptied or recreated before its first chunk.
-    pub fn is_due(self) -> bool {
+    pub fn needs_clearing(self) -> bool {
         matches!(self, Self::Emptied | Self::Dropped)
     }
 }

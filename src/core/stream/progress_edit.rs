@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::schema::TableSchema;
@@ -21,7 +21,7 @@ pub struct ListEdit<T> {
 
 impl<T: Clone + PartialEq> ListEdit<T> {
     /// Returns the edit that leaves `list` unchanged.
-    pub fn of(list: &[T]) -> Self {
+    pub fn new(list: &[T]) -> Self {
         Self {
             len: list.len(),
             changed: BTreeMap::new(),
@@ -102,10 +102,10 @@ pub struct ProgressEdit {
 
 impl ProgressEdit {
     /// Returns the edit that leaves `progress` unchanged.
-    pub fn of(progress: &Progress) -> Self {
+    pub fn new(progress: &Progress) -> Self {
         Self {
-            tables: ListEdit::of(&progress.tables),
-            copy: ListEdit::of(&progress.copy),
+            tables: ListEdit::new(&progress.tables),
+            copy: ListEdit::new(&progress.copy),
             catalog: None,
         }
     }
@@ -132,7 +132,7 @@ impl ProgressEdit {
 pub struct Resumption {
     pub executed: Position,
     pub position: BinlogPosition,
-    pub acknowledged: Option<GtidSet>,
+    pub acknowledged: Option<TransactionSet>,
     /// The changes to the table definitions, relative to those before the schema change.
     pub tables: ListEdit<TableSchema>,
     /// The copies that are not finished.
@@ -161,12 +161,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_edit_does_to_a_list_what_its_operations_do(
+        fn edit_matches_direct_list_operations(
             list in proptest::collection::vec(0..50_u8, 0..8),
             appended in proptest::collection::vec(50..99_u8, 0..3),
             removed in proptest::collection::btree_set(0..11_usize, 0..5),
         ) {
-            let (mut edit, mut expected) = (ListEdit::of(&list), [list.clone(), appended.clone()].concat());
+            let (mut edit, mut expected) = (ListEdit::new(&list), [list.clone(), appended.clone()].concat());
             appended.into_iter().for_each(|element| edit.set(&list, None, element));
             let removed: Vec<usize> = removed.into_iter().filter(|at| *at < expected.len()).collect();
             for at in removed.iter().rev() {

@@ -1,10 +1,10 @@
 //! The events that a source reader produces: transactions, their changes, and the reader's position.
 //!
-//! Produced by each `mysql::stages::change_reader::ChangeReader`, and merged with the copy by `mysql::stages::merger`.
+//! Produced by each `mysql::stages::change_reader::ChangeReader`, and merged with the copy by `mysql::stages::interleaver`.
 
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
-use crate::core::stream::log_details::{LogAuthor, RowPlace};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
+use crate::core::stream::log_details::{LogAuthor, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::Ddl;
@@ -14,7 +14,7 @@ use crate::core::table::schema::SchemaId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReaderEvent {
     Begin {
-        gtid: Gtid,
+        gtid: TransactionId,
         /// Original commit time, microseconds since the epoch.
         commit_us: u64,
     },
@@ -24,10 +24,10 @@ pub enum ReaderEvent {
     Origin(Origin),
     /// The open transaction was written by the job's `reverse_job`. The set contains the target's transactions that this
     /// source has applied, up to and including this transaction.
-    Acknowledged(GtidSet),
+    Acknowledged(TransactionSet),
     /// Who wrote the following changes, and the binlog location of the first change. Sent only for a sink that publishes these
     /// details.
-    RowsAt(LogAuthor, RowPlace),
+    RowsAt(LogAuthor, RowLocation),
     /// The XID with which the open transaction is about to commit. Sent only for a sink that publishes log details.
     Xid(u64),
     /// The next changes of the open transaction; never empty. A MySQL reader sends one batch per rows event. An event is at
@@ -40,7 +40,7 @@ pub enum ReaderEvent {
     },
     /// The next changes of an open XA transaction. They are held until `Release` announces its commit.
     Held {
-        gtid: Gtid,
+        gtid: TransactionId,
         /// The changes to tables in scope.
         changes: Vec<Change>,
     },
@@ -48,7 +48,7 @@ pub enum ReaderEvent {
     /// `XA COMMIT`, or the XA transaction itself if it commits with `ONE PHASE`.
     Release {
         /// The GTID of the transaction that contains the `XA START`.
-        gtid: Gtid,
+        gtid: TransactionId,
         /// Tables whose definition was read from the source after the open transaction committed. Changes to these tables are
         /// skipped.
         covered: Vec<SchemaId>,
@@ -72,7 +72,7 @@ pub enum ReaderEvent {
         /// The binlog position at which the transaction ends.
         position: BinlogPosition,
         /// The transaction that was `Prepared`.
-        prepared: Gtid,
+        prepared: TransactionId,
     },
     /// The open transaction is this schema change; no `Commit` follows. Later events cannot be decoded with the previous schemas.
     Ddl(Box<Ddl>),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 
 /// The lower and upper bounds of the warning threshold. A warning is raised when the time until the purge falls below ten
 /// times the job's lag, clamped to these bounds. Scaling with the lag avoids a warning at every short pause on a server with
@@ -15,9 +15,9 @@ pub(crate) const WARNING_MS: (u64, u64) = (3 * 3_600_000, 24 * 3_600_000);
 pub(crate) struct BinlogExtent {
     pub server_uuid: String,
     /// `gtid_executed`.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
     /// `gtid_purged`.
-    pub purged: GtidSet,
+    pub purged: TransactionSet,
     /// The age at which the server purges a file automatically; `None` if it never does.
     pub expire_ms: Option<u64>,
 }
@@ -29,7 +29,7 @@ impl BinlogExtent {
     /// If a script or a size limit purges the logs, the server is assumed to keep about as many transactions as it has now.
     /// Old transactions are then purged as fast as new transactions arrive, starting with those that the job has already
     /// applied.
-    pub(crate) fn time_left_ms(&self, applied: &GtidSet, lag_ms: u64) -> Option<u64> {
+    pub(crate) fn time_left_ms(&self, applied: &TransactionSet, lag_ms: u64) -> Option<u64> {
         if !self.purged.is_subset_of(applied) {
             return Some(0);
         }
@@ -96,8 +96,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_left_is_the_shorter_of_what_age_and_rate_allow() {
-        let up_to = |last: u64| GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).unwrap_or_default();
+    fn time_left_is_minimum_of_age_and_rate_limits() {
+        let up_to =
+            |last: u64| TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).unwrap_or_default();
         let left = |purged, applied| {
             BinlogExtent {
                 executed: up_to(1000),
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metric_distinguishes_unknown_from_unlimited_time() {
+    fn metric_distinguishes_unknown_from_unlimited_time() {
         let mut report = BinlogReport::default();
         assert!(report.time_left_s().is_nan());
         report.set_time_left(None);

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
 use crate::core::redactable::Redactable;
-use crate::core::sql::token::Reading;
+use crate::core::sql::token::ParseMode;
 use crate::core::stream::catalog::CatalogChange;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
@@ -22,7 +22,7 @@ const CLIENT_COLLATION: u16 = 255;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ddl {
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// Original commit time on the source, microseconds since the epoch.
     pub commit_us: u64,
     /// The binlog position at which the transaction ends.
@@ -229,8 +229,8 @@ pub struct DdlSession {
 }
 
 impl DdlSession {
-    pub fn reading(&self) -> Reading {
-        Reading {
+    pub fn parse_mode(&self) -> ParseMode {
+        ParseMode {
             sql_mode: self.sql_mode,
             client_collation: self.collations.map_or(CLIENT_COLLATION, |collations| collations[0]),
         }
@@ -354,13 +354,13 @@ impl RowEffect {
 pub struct Replacement {
     pub table: TableSchema,
     /// The transactions that the source had executed at that time. Their changes to the table must not be applied.
-    pub since: GtidSet,
+    pub since: TransactionSet,
     pub rows_estimate: Option<u64>,
 }
 
 /// Whether the key's columns or their encoding differ between `before` and `after`. If so, a copy that started under `before`
 /// cannot resume under `after`. Always true for a keyless table.
-pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
+pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
     let key = |table: &TableSchema| {
         table.key.as_ref().map(|key| {
             let column = |at: &usize| {
@@ -415,7 +415,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_key_of_other_columns_is_another_key_although_its_types_are_the_same() {
+    fn key_with_other_columns_of_same_type_differs() {
         let keyed = |names: [&str; 2]| {
             TableSchema::new(
                 TableName::new("s", "t"),
@@ -423,24 +423,24 @@ pub(crate) mod tests {
                 1,
             )
         };
-        assert!(has_other_key(&keyed(["a", "b"]), &keyed(["b", "a"])));
-        assert!(!has_other_key(&keyed(["a", "b"]), &keyed(["renamed", "b"])));
+        assert!(key_differs(&keyed(["a", "b"]), &keyed(["b", "a"])));
+        assert!(!key_differs(&keyed(["a", "b"]), &keyed(["renamed", "b"])));
     }
 
     #[test]
-    fn a_copy_goes_on_unless_its_key_is_another() {
+    fn copy_continues_unless_key_changes() {
         let wide = TableSchema {
             columns: table("a", 2).columns,
             ..table("a", 1)
         };
-        assert!(!has_other_key(&table("a", 1), &wide));
+        assert!(!key_differs(&table("a", 1), &wide));
         let mut unsigned = table("a", 1);
         unsigned.columns[0].kind = ColumnKind::Int {
             bytes: 4,
             unsigned: true,
         };
-        assert!(has_other_key(&table("a", 1), &unsigned));
-        assert!(has_other_key(
+        assert!(key_differs(&table("a", 1), &unsigned));
+        assert!(key_differs(
             &TableSchema {
                 key: None,
                 ..table("a", 1)

@@ -14,21 +14,21 @@ use crate::core::table::schema::{TableName, TableSchema};
 
 /// The tables that a change of scope affects. All other tables keep streaming.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ConcernedTables {
+pub(crate) struct AffectedTables {
     /// Tables that are copied, or copied again.
     pub copied: Vec<TableName>,
     /// Tables that leave the job.
     pub leaving: Vec<TableName>,
 }
 
-impl ConcernedTables {
+impl AffectedTables {
     /// Compares two scopes. `known` are the job's tables as the target has them, and `found` are the source's tables in the next
     /// scope.
     ///
     /// A table that is missing on the target is not copied if both scopes select it identically, because its `CREATE TABLE`
     /// was skipped or comes later in the stream. Tables that receive unlogged cascades from a copied table are copied after
     /// that table.
-    pub(crate) fn of(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
+    pub(crate) fn new(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
         let mut concerned = Self::default();
         for table in known {
             match before.effect(next, &table.name) {
@@ -82,7 +82,7 @@ pub struct ScopeChange {
 
 impl ScopeChange {
     /// Whether the change replaces or removes the definition of this table.
-    pub fn concerns(&self, name: &TableName) -> bool {
+    pub fn affects(&self, name: &TableName) -> bool {
         self.leaving.contains(name) || self.copied.iter().any(|by| by.table.name == *name)
     }
 
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
     use crate::core::scope::selection::Selection;
-    use crate::core::stream::gtid_set::GtidSet;
+    use crate::core::stream::gtid_set::TransactionSet;
     use crate::core::table::schema::{Cascade, ColumnKind};
 
     fn name(table: &str) -> TableName {
@@ -153,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_both_scopes_have_stay_whether_the_target_knows_them_or_not() {
+    fn tables_in_both_scopes_are_unaffected() {
         let known = [table("a"), table("b")];
         // Both scopes select `skipped`, but the target lacks it: its `CREATE TABLE` was skipped or is still to come.
         let before = scope(&["a", "b", "skipped"], &[]);
         let next = scope(&["b", "skipped", "new"], &[]);
         let found = [name("b"), name("skipped"), name("new")];
-        let concerned = ConcernedTables::of(&before, &next, &known, &found);
+        let concerned = AffectedTables::new(&before, &next, &known, &found);
         assert_eq!(
             (names(&concerned.copied), names(&concerned.leaving)),
             (vec!["new"], vec!["a"])
@@ -167,9 +167,9 @@ mod tests {
     }
 
     #[test]
-    fn a_table_whose_new_name_the_target_does_not_know_yet_is_copied_when_its_rows_are_others() {
+    fn pending_rename_with_changed_rows_is_copied() {
         // `a` was renamed to `b` on the source, and the target has not applied the rename yet.
-        let concerned = ConcernedTables::of(
+        let concerned = AffectedTables::new(
             &scope(&["a", "b"], &[]),
             &scope(&["a", "b"], &["b"]),
             &[table("a")],
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn children_whose_cascades_are_not_logged_are_copied_with_their_parents() {
+    fn unlogged_cascade_children_are_copied_with_parents() {
         let child = |of: &str, parent: &str, is_unlogged| TableSchema {
             cascades: vec![Cascade {
                 constraint: "c".into(),
@@ -196,16 +196,16 @@ mod tests {
             child("logged", "parent", false),
         ];
         let all = ["grandchild", "parent", "child", "logged"];
-        let concerned = ConcernedTables::of(&scope(&all, &[]), &scope(&all, &["parent"]), &known, &[]);
+        let concerned = AffectedTables::new(&scope(&all, &[]), &scope(&all, &["parent"]), &known, &[]);
         assert_eq!(names(&concerned.copied), ["parent", "child", "grandchild"]);
         assert!(concerned.leaving.is_empty());
     }
 
     #[test]
-    fn progress_keeps_the_place_of_a_table_and_the_copy_of_all_others() {
+    fn progress_keeps_table_order_and_other_copies() {
         let row = |of: &str, rows| CopyRow {
             rows,
-            ..CopyRow::begun(name(of), None)
+            ..CopyRow::started(name(of), None)
         };
         let progress = Progress {
             tables: vec![table("a"), table("b"), table("c")],
@@ -214,7 +214,7 @@ mod tests {
         };
         let by = |of: &str| Replacement {
             table: table(of),
-            since: GtidSet::default(),
+            since: TransactionSet::default(),
             rows_estimate: None,
         };
         let change = ScopeChange {
@@ -223,7 +223,7 @@ mod tests {
             copied: vec![by("d"), by("b")],
             collations: BTreeMap::new(),
         };
-        assert!(change.concerns(&name("a")) && change.concerns(&name("b")) && !change.concerns(&name("c")));
+        assert!(change.affects(&name("a")) && change.affects(&name("b")) && !change.affects(&name("c")));
         let after = change.progress_after(progress, vec![row("d", 0), row("b", 0)]);
         let tables: Vec<TableName> = after.tables.iter().map(|table| table.name.clone()).collect();
         let copy: Vec<(&str, u64)> = after.copy.iter().map(|row| (row.table.table.as_str(), row.rows)).collect();

@@ -44,7 +44,7 @@ pub(crate) fn rewritten(
         None => (lines.into_iter().map(str::to_owned).collect::<Vec<_>>(), options.to_owned()),
         Some(columns) => (chosen_lines(&lines, columns)?, renamed(options, columns)?),
     };
-    let lines: Vec<String> = lines.into_iter().map(|line| with_made_name(line, name, to)).collect();
+    let lines: Vec<String> = lines.into_iter().map(|line| rename_generated_check(line, name, to)).collect();
     Ok(format!(
         "CREATE TABLE {} (\n{}{options}",
         quoted(&to.table),
@@ -78,7 +78,7 @@ fn split_body(body: &str) -> Option<(Vec<&str>, &str)> {
 
 /// Renames a check constraint whose name the server generated from the table name, so that it matches the new table name. The
 /// server does the same when it renames a table, and check names must be unique within a schema.
-fn with_made_name(line: String, name: &TableName, to: &TableName) -> String {
+fn rename_generated_check(line: String, name: &TableName, to: &TableName) -> String {
     let quoted_inner = |name: &TableName| name.table.replace('`', "``");
     let (head, made) = ("  CONSTRAINT `", format!("{}_chk_", quoted_inner(name)));
     let rest = line.strip_prefix(head).and_then(|rest| rest.strip_prefix(&made));
@@ -162,7 +162,7 @@ fn outside_quotes(text: &str) -> impl Iterator<Item = usize> + '_ {
 
 /// Returns the name and line of each check and generated column that refers to one of these columns or depends on the session's
 /// time zone.
-pub(crate) fn speaking_of(create_sql: &str, columns: &[&str]) -> Vec<SpeakingOf> {
+pub(crate) fn dependent_expressions(create_sql: &str, columns: &[&str]) -> Vec<DependentExpression> {
     let columns = Columns {
         all: columns.to_vec(),
         chosen: Vec::new(),
@@ -177,7 +177,7 @@ pub(crate) fn speaking_of(create_sql: &str, columns: &[&str]) -> Vec<SpeakingOf>
         let rest = line.trim_start().trim_start_matches("CONSTRAINT ");
         let name = unquoted(&rest[..identifier_bytes(rest)?]);
         let text = &line[from..to];
-        (renamed(text, &columns).is_err() || converts_time(text)).then_some(SpeakingOf { name, is_check })
+        (renamed(text, &columns).is_err() || converts_time(text)).then_some(DependentExpression { name, is_check })
     };
     lines.into_iter().filter_map(found).collect()
 }
@@ -204,7 +204,7 @@ fn converts_time(text: &str) -> bool {
 
 /// A check or a generated column.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SpeakingOf {
+pub(crate) struct DependentExpression {
     /// The name of the constraint or column.
     pub name: String,
     pub is_check: bool,
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_column_loses_how_it_is_made_and_nothing_else() {
+    fn plain_column_loses_only_its_expression() {
         let line = "  `h` enum(' GENERATED ALWAYS AS (x) VIRTUAL','b') COLLATE utf8mb4_bin GENERATED ALWAYS AS \
                     (concat(`a)`,_utf8mb4')`(',_utf8mb4'\\'',(1))) STORED NOT NULL /*!80023 INVISIBLE */ COMMENT 'GENERATED ALWAYS AS (1) STORED'";
         let sql =
@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_literal_default_is_found_as_it_is_printed() {
+    fn extracts_literal_default_verbatim() {
         let sql = "CREATE TABLE `t` (\n  `a` varchar(9) NOT NULL DEFAULT 'x'' DEFAULT \\'' COMMENT ' DEFAULT 1',\n  \
                    `DEFAULT ` varbinary(9) NOT NULL DEFAULT 0x00FF27,\n  `c` bit(3) DEFAULT b'101',\n  `d` int DEFAULT NULL,\n  \
                    `e` int DEFAULT (1 + 1)\n) ENGINE=InnoDB";
@@ -621,8 +621,8 @@ mod tests {
     }
 
     #[test]
-    fn checks_and_generated_columns_are_found_by_the_columns_that_they_use() {
-        let found: Vec<(String, bool)> = speaking_of(SQL, &["total"])
+    fn finds_expressions_that_depend_on_columns() {
+        let found: Vec<(String, bool)> = dependent_expressions(SQL, &["total"])
             .into_iter()
             .map(|one| (one.name, one.is_check))
             .collect();
@@ -630,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn another_place_gives_constraints_and_parents_other_names() {
+    fn relocation_renames_constraints_and_parents() {
         let mut count = 0;
         let constraint = |_: &str| {
             count += 1;
@@ -658,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_cascade_are_told_by_their_rules() {
+    fn detects_cascading_foreign_keys() {
         let sql = "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  CONSTRAINT `a` FOREIGN KEY (`id`) REFERENCES `p` (`id`) ON DELETE CASCADE,\n  \
                    CONSTRAINT `b` FOREIGN KEY (`id`) REFERENCES `s`.` SET NULL` (`id`) ON DELETE RESTRICT,\n  \
                    CONSTRAINT `c` FOREIGN KEY (`id`) REFERENCES `q` (`id`) ON UPDATE SET NULL\n) ENGINE=InnoDB";
@@ -677,7 +677,7 @@ mod tests {
     }
 
     #[test]
-    fn chosen_columns_take_indexes_and_checks_over_them_along() {
+    fn column_mapping_updates_indexes_and_checks() {
         let chosen = columns(&[("twice", "twice"), ("total", "to`t"), ("id", "id")]);
         let found = rewritten(&without_foreign_keys(SQL), &name("o`d"), &name("n"), Some(&chosen)).expect("rewrites");
         let expected = "CREATE TABLE `n` (\n  `twice` int GENERATED ALWAYS AS ((`to``t` * 2)) VIRTUAL,\n  \
@@ -687,14 +687,14 @@ mod tests {
     }
 
     #[test]
-    fn a_generated_column_needs_what_it_is_made_from() {
+    fn generated_column_requires_its_inputs() {
         let reason =
             rewritten(SQL, &name("o`d"), &name("n"), Some(&columns(&[("id", "id"), ("twice", "t")]))).expect_err("refused");
         assert!(reason.contains("`twice`") && reason.contains("`total`"), "{reason}");
     }
 
     #[test]
-    fn only_the_counter_of_the_table_options_is_cut() {
+    fn strips_only_auto_increment_table_option() {
         let body = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=utf8mb4";
         let expected = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
         assert_eq!(without_counter(body), expected);

@@ -25,7 +25,7 @@ pub(crate) struct Definition<'a> {
 }
 
 impl<'a> Definition<'a> {
-    pub(crate) fn of(create_sql: &'a str) -> Result<Self, String> {
+    pub(crate) fn new(create_sql: &'a str) -> Result<Self, String> {
         let (lines, options) =
             split_definition(create_sql).ok_or("a table definition that is not in SHOW CREATE TABLE format")?;
         let (mut columns, mut others) = (Vec::new(), Vec::new());
@@ -57,7 +57,7 @@ impl<'a> Definition<'a> {
 /// # Errors
 /// Describes the difference that cannot be expressed as a clause.
 pub(crate) fn clauses(before: &str, after: &str, columns: &[ColumnOutcome]) -> Result<Option<String>, String> {
-    let (before, after) = (Definition::of(before)?, Definition::of(after)?);
+    let (before, after) = (Definition::new(before)?, Definition::new(after)?);
     let names: Vec<(&str, &str)> = columns
         .iter()
         .filter_map(|column| Some((column.before.as_deref()?, column.name.as_str())))
@@ -212,7 +212,7 @@ fn quoted(name: &str) -> String {
 
 /// Whether two definitions are identical, ignoring the order of indexes and constraints.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
-    let (Ok(mut one), Ok(mut other)) = (Definition::of(one), Definition::of(other)) else {
+    let (Ok(mut one), Ok(mut other)) = (Definition::new(one), Definition::new(other)) else {
         return false;
     };
     one.others.sort_unstable();
@@ -227,7 +227,7 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
 /// must be present, everything that it drops must be absent, and the columns must match `after`. Anything that appears only
 /// in `now` is ignored. Returns false if `before` and `after` are identical, because there is then no effect to detect.
 pub(crate) fn shows_effect(before: &str, after: &str, now: &str) -> bool {
-    let (Ok(before), Ok(after), Ok(now)) = (Definition::of(before), Definition::of(after), Definition::of(now)) else {
+    let (Ok(before), Ok(after), Ok(now)) = (Definition::new(before), Definition::new(after), Definition::new(now)) else {
         return false;
     };
     let names = |of: &Definition<'_>| of.columns.iter().map(|(name, _)| name.to_lowercase()).collect::<Vec<_>>();
@@ -270,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn equal_definitions_need_nothing() {
+    fn equal_definitions_have_no_difference() {
         assert_eq!(clauses(BEFORE, BEFORE, &same()), Ok(None));
         assert!(is_same(BEFORE, BEFORE));
     }
 
     #[test]
-    fn the_work_of_a_statement_is_seen_beside_what_only_the_target_has() {
+    fn detects_applied_ddl_despite_target_extras() {
         let with = |line: &str| BEFORE.replace("  KEY `kb`", &format!("  {line},\n  KEY `kb`"));
         let after = with("KEY `new` (`a`)");
         assert!(shows_effect(BEFORE, &after, &after));
@@ -300,14 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_column_takes_its_indexes_along() {
+    fn column_rename_updates_indexes() {
         let after = BEFORE.replace("`b`", "`n`").replace("'a`, n'", "'a`, b'");
         let columns = outcomes(&[("id", "id"), ("a", "a"), ("b", "n"), ("g", "g")]);
         assert_eq!(clauses(BEFORE, &after, &columns), Ok(Some("RENAME COLUMN `b` TO `n`".into())));
     }
 
     #[test]
-    fn columns_and_indexes_come_go_and_change() {
+    fn adds_drops_and_changes_columns_and_indexes() {
         let after = BEFORE
             .replace("  `a` varchar(9) DEFAULT 'a`, b',\n", "  `a` text,\n  `m` int,\n")
             .replace("  KEY `kb` (`b`),\n", "  KEY `km` (`m`),\n")
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_places_every_column() {
+    fn reordering_positions_every_column() {
         let line = "  `b` int DEFAULT NULL,\n";
         let after = BEFORE.replace(line, "").replace("(\n", &format!("(\n{line}"));
         let columns = outcomes(&[("b", "b"), ("id", "id"), ("a", "a"), ("g", "g")]);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn options_end_and_partitions_change_last() {
+    fn options_and_partitions_come_last() {
         let part = "\n/*!50100 PARTITION BY HASH (`id`)\nPARTITIONS 2 */";
         let after = BEFORE.replace(" COMMENT='x = y'", " STATS_PERSISTENT=1") + part;
         let found = clauses(BEFORE, &after, &same()).unwrap().unwrap();
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_indexes_does_not_make_a_definition_another() {
+    fn index_order_is_ignored() {
         let swapped = BEFORE
             .replace("  UNIQUE KEY `ua` (`a`),\n", "")
             .replace("  CONSTRAINT `c`", "  UNIQUE KEY `ua` (`a`),\n  CONSTRAINT `c`");

@@ -10,7 +10,7 @@ use crate::core::table::schema::{Column, ColumnKind};
 
 /// Returns the definition with all non-UTF-8 literals converted to hexadecimal notation. Returns `None` if invalid UTF-8
 /// occurs outside a literal.
-pub(crate) fn in_utf8(printed: &[u8]) -> Option<String> {
+pub(crate) fn escape_non_utf8(printed: &[u8]) -> Option<String> {
     let mut sql = Vec::with_capacity(printed.len());
     let mut rest = printed;
     while let Some(at) = rest.iter().position(|byte| b"'`".contains(byte)) {
@@ -107,12 +107,12 @@ mod tests {
         let printed =
             b"`a'` (_latin1'\xdf\\'\\n',_latin1'\xc3\x9f',_gbk'\xb0\\\\',_utf8mb4'\xc3\x9f',_latin1'a') COMMENT '\xc3\x9f''s'";
         let expected = "`a'` (_latin1 0xDF270A,_latin1 0xC39F,_gbk 0xB05C,_utf8mb4'ß',_latin1'a') COMMENT 'ß''s'";
-        assert_eq!(in_utf8(printed).as_deref(), Some(expected));
-        assert_eq!(in_utf8(b"`\xff`"), None);
+        assert_eq!(escape_non_utf8(printed).as_deref(), Some(expected));
+        assert_eq!(escape_non_utf8(b"`\xff`"), None);
     }
 
     #[test]
-    fn labels_get_their_characters_back() {
+    fn restores_lost_label_characters() {
         let members = ["a", "😀'?", "👍"].map(str::to_owned).to_vec();
         let sql = "CREATE TABLE `t` (\n  `e` enum('a','?''?','?') COMMENT '?'\n)";
         let exact = with_labels(sql, &[Column::new("e", ColumnKind::Enum { members })]);

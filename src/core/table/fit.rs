@@ -15,7 +15,7 @@ fn capacity(length_bytes: u8) -> u64 {
 
 /// Whether every value of the source's type can be stored in the target's type, and is written and displayed identically there. A
 /// larger scale is not accepted, because the server displays the extra digits.
-pub(crate) fn holds(found: &ColumnKind, wanted: &ColumnKind) -> bool {
+pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     use ColumnKind::{Blob, Char, Decimal, Enum, Int, Set, Text, VarBinary, VarChar};
     match (wanted, found) {
         (
@@ -88,7 +88,7 @@ pub(crate) fn column_differences(wanted: &[Column], found: &[Column], needed: &[
 
 fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
     let name = &wanted.name;
-    if !holds(&found.kind, &wanted.kind) {
+    if !can_store(&found.kind, &wanted.kind) {
         return Some(format!(
             "column `{name}` of type {}, although its type on the source is {}",
             found.kind, wanted.kind
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wider_table_takes_every_row_of_the_source() {
+    fn wider_table_is_compatible() {
         let int = |bytes, unsigned| ColumnKind::Int { bytes, unsigned };
         let decimal = |precision, scale| ColumnKind::Decimal { precision, scale };
         let varchar = |bytes_max| ColumnKind::VarChar { bytes_max };
@@ -153,7 +153,7 @@ mod tests {
             (labels(&["a"]), labels(&["b", "a"]), false),
             (ColumnKind::Float, ColumnKind::Double, false),
         ] {
-            assert_eq!(holds(&found, &wanted), fits, "{wanted} into {found}");
+            assert_eq!(can_store(&found, &wanted), fits, "{wanted} into {found}");
         }
         let column = |name: &str| Column::new(name, ColumnKind::Float);
         assert!(
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_another_form_is_reported_by_what_differs() {
+    fn incompatible_table_lists_differences() {
         assert!(mismatches(|_| {}).is_empty());
         assert_eq!(mismatches(|found| drop(found.pop())), ["no column `b`"]);
         assert_eq!(

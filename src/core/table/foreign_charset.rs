@@ -10,7 +10,7 @@ use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 /// A table definition that the server accepts given the existing tables, and the column changes that turn it into the desired
 /// definition afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Alike {
+pub(crate) struct AlignedDefinition {
     /// The definition, with columns adjusted to match those of the other tables.
     pub create_sql: String,
     /// The original definitions of the adjusted columns, to be restored after the table is created.
@@ -20,8 +20,8 @@ pub(crate) struct Alike {
 /// Returns the table's definition, adjusted so that the columns on both sides of each foreign key match. This covers the
 /// table's own foreign keys and those that refer to it. `made` holds the existing tables. Returns `None` if all columns
 /// already match.
-pub(crate) fn alike(table: &TableSchema, made: &[TableSchema]) -> Option<Alike> {
-    let mut found = Alike {
+pub(crate) fn align_charsets(table: &TableSchema, made: &[TableSchema]) -> Option<AlignedDefinition> {
+    let mut found = AlignedDefinition {
         create_sql: table.create_sql.clone(),
         wanted: Vec::new(),
     };
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_of_two_tables_is_made_like_the_first_and_changed_then() {
+    fn aligns_foreign_key_charsets_with_existing_table() {
         let key = ",\n  CONSTRAINT `fk` FOREIGN KEY (`c0`) REFERENCES `p` (`c0`)";
         let parent = table(
             "p",
@@ -141,14 +141,14 @@ mod tests {
             "",
         );
         let child = table("c", "utf8mb4_0900_ai_ci", "varchar(10) NOT NULL COMMENT 'x'", key);
-        let found = alike(&child, std::slice::from_ref(&parent)).expect("they differ");
+        let found = align_charsets(&child, std::slice::from_ref(&parent)).expect("they differ");
         let expected = "\n  `c0` varchar(10) CHARACTER SET latin1 COLLATE latin1_bin NOT NULL COMMENT 'x',\n";
         assert!(found.create_sql.contains(expected), "{}", found.create_sql);
         assert_eq!(found.wanted, ["`c0` varchar(10) NOT NULL COMMENT 'x'"]);
-        let found = alike(&parent, std::slice::from_ref(&child)).expect("they differ");
+        let found = align_charsets(&parent, std::slice::from_ref(&child)).expect("they differ");
         let expected = "\n  `c0` varchar(10) CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_ai_ci NOT NULL,\n";
         assert!(found.create_sql.contains(expected), "{}", found.create_sql);
-        assert_eq!(alike(&child, &[]), None);
-        assert_eq!(alike(&parent, std::slice::from_ref(&parent)), None);
+        assert_eq!(align_charsets(&child, &[]), None);
+        assert_eq!(align_charsets(&parent, std::slice::from_ref(&parent)), None);
     }
 }

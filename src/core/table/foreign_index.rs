@@ -14,7 +14,7 @@ use crate::core::table::schema::TableSchema;
 /// this module take this list as `implicit`.
 pub(crate) fn implicit_indexes(table: &TableSchema) -> Vec<String> {
     let (create_sql, known) = (&table.create_sql, &table.state.implicit_indexes);
-    let is_implicit = |index: &PlainIndex| remade(create_sql, known, &index.name).as_ref() == Some(&index.definition);
+    let is_implicit = |index: &PlainIndex| recreate_clause(create_sql, known, &index.name).as_ref() == Some(&index.definition);
     plain_indexes(create_sql)
         .into_iter()
         .filter(is_implicit)
@@ -24,34 +24,34 @@ pub(crate) fn implicit_indexes(table: &TableSchema) -> Vec<String> {
 
 /// Returns the implicit indexes that are redundant because another index can serve their foreign key. The server may have
 /// dropped them.
-pub(crate) fn dispensable(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
+pub(crate) fn redundant(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
     let all = indexes(create_sql);
     let is_served = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
         let others = all.iter().filter(|line| **line != index.definition);
         others.map(|line| columns_of(line)).any(|other| other.starts_with(&columns))
     };
-    made_for_keys(create_sql, implicit).into_iter().filter(is_served).collect()
+    likely_implicit(create_sql, implicit).into_iter().filter(is_served).collect()
 }
 
 /// Finds an implicit index `a` and its replacement `a_2`, where the source has only an index named `a`, and returns both names.
 /// This happens because MySQL 5.7 and MariaDB drop the implicit index before they name the new index, which then takes the old
-/// name. `there` lists the source's index names.
-pub(crate) fn superseded(create_sql: &str, implicit: &[String], there: &[String]) -> Option<(String, String)> {
-    let is_there = |name: &str| there.iter().any(|other| other.eq_ignore_ascii_case(name));
-    let mut old = dispensable(create_sql, implicit)
+/// name. `present` lists the source's index names.
+pub(crate) fn superseded(create_sql: &str, implicit: &[String], present: &[String]) -> Option<(String, String)> {
+    let exists = |name: &str| present.iter().any(|other| other.eq_ignore_ascii_case(name));
+    let mut old = redundant(create_sql, implicit)
         .into_iter()
-        .filter(|index| implicit.contains(&index.definition) && is_there(&index.name));
+        .filter(|index| implicit.contains(&index.definition) && exists(&index.name));
     old.find_map(|index| {
         let successor = format!("{}_2", index.name);
         let head = format!("KEY {} (", quoted(&successor));
         let serves = |line: &String| line.contains(&head) && columns_of(line).starts_with(&columns_of(&index.definition));
-        (!is_there(&successor) && indexes(create_sql).iter().any(serves)).then_some((index.name, successor))
+        (!exists(&successor) && indexes(create_sql).iter().any(serves)).then_some((index.name, successor))
     })
 }
 
 /// Returns the indexes that appear to have been created implicitly for a foreign key.
-pub(crate) fn made_for_keys(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
+pub(crate) fn likely_implicit(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
     let keys: Vec<Vec<String>> = foreign_keys(create_sql).iter().map(|(_, key)| listed_columns(key)).collect();
     let is_made = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
@@ -62,7 +62,7 @@ pub(crate) fn made_for_keys(create_sql: &str, implicit: &[String]) -> Vec<PlainI
 
 /// Returns the text after `ADD` that recreates the implicit index with this name for a foreign key of the table. `None` if the
 /// server would not give any index this name.
-pub(crate) fn remade(create_sql: &str, implicit: &[String], name: &str) -> Option<String> {
+pub(crate) fn recreate_clause(create_sql: &str, implicit: &[String], name: &str) -> Option<String> {
     let head = format!("KEY {} (", quoted(name)).to_lowercase();
     if let Some(index) = implicit.iter().find(|index| index.to_lowercase().starts_with(&head)) {
         return Some(index.clone());
@@ -78,22 +78,22 @@ pub(crate) fn remade(create_sql: &str, implicit: &[String], name: &str) -> Optio
 
 /// Finds an index that has a different name on the source, and returns its name here and its name on the source. This happens
 /// when the source creates an index for a new foreign key, while this table reuses the index of an earlier foreign key.
-/// `there` lists the source's index names.
-pub(crate) fn renamed(create_sql: &str, implicit: &[String], there: &[String]) -> Option<(String, String)> {
-    let is_there = |name: &str| there.iter().any(|other| other.eq_ignore_ascii_case(name));
-    let own = made_for_keys(create_sql, implicit);
+/// `present` lists the source's index names.
+pub(crate) fn renamed(create_sql: &str, implicit: &[String], present: &[String]) -> Option<(String, String)> {
+    let exists = |name: &str| present.iter().any(|other| other.eq_ignore_ascii_case(name));
+    let own = likely_implicit(create_sql, implicit);
     let is_own = |name: &str| {
         let head = format!("KEY {} (", quoted(name)).to_lowercase();
         create_sql.to_lowercase().contains(&head)
     };
     foreign_keys(create_sql).into_iter().find_map(|(constraint, key)| {
         let columns = listed_columns(key);
-        let serves = |index: &&PlainIndex| !is_there(&index.name) && columns_of(&index.definition) == columns;
+        let serves = |index: &&PlainIndex| !exists(&index.name) && columns_of(&index.definition) == columns;
         let index = own.iter().find(serves)?;
         // The index of an unnamed key is named after its first column.
         let name = [constraint, columns.first()?]
             .into_iter()
-            .find(|name| is_there(name) && !is_own(name))?;
+            .find(|name| exists(name) && !is_own(name))?;
         Some((index.name.clone(), name.to_owned()))
     })
 }
@@ -126,22 +126,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_gets_the_name_of_the_key_that_the_source_made_it_for() {
+    fn implicit_index_takes_foreign_key_name() {
         let sql = "CREATE TABLE `c` (\n  `id` int NOT NULL,\n  `pid` int DEFAULT NULL,\n  PRIMARY KEY (`id`),\n  KEY `f1` (`pid`),\n  \
                    CONSTRAINT `f2` FOREIGN KEY (`pid`) REFERENCES `p` (`id`)\n) ENGINE=InnoDB";
-        let there = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let present = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(
-            renamed(sql, &[], &there(&["PRIMARY", "f2"])),
+            renamed(sql, &[], &present(&["PRIMARY", "f2"])),
             Some(("f1".into(), "f2".into()))
         );
-        assert_eq!(renamed(sql, &[], &there(&["PRIMARY", "f1"])), None);
+        assert_eq!(renamed(sql, &[], &present(&["PRIMARY", "f1"])), None);
         assert_eq!(
-            renamed(sql, &[], &there(&["PRIMARY", "own"])),
+            renamed(sql, &[], &present(&["PRIMARY", "own"])),
             None,
             "a user's, whose statement will come"
         );
         let taken = sql.replace("(`pid`),", "(`pid`),\n  KEY `f2` (`pid`,`id`),");
-        assert_eq!(renamed(&taken, &[], &there(&["PRIMARY", "f2"])), None, "the name is taken");
+        assert_eq!(renamed(&taken, &[], &present(&["PRIMARY", "f2"])), None, "the name is taken");
     }
 
     fn table(lines: &[&str]) -> String {
@@ -152,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn only_an_index_that_another_one_serves_for_is_dispensable() {
+    fn only_covered_index_is_redundant() {
         let names =
-            |lines: &[&str]| -> Vec<String> { dispensable(&table(lines), &[]).into_iter().map(|index| index.name).collect() };
+            |lines: &[&str]| -> Vec<String> { redundant(&table(lines), &[]).into_iter().map(|index| index.name).collect() };
         assert_eq!(names(&["KEY `fk` (`pid`)"]), [""; 0]);
         assert_eq!(names(&["KEY `fk` (`pid`)", "KEY `i` (`pid`,`x`)"]), ["fk"]);
         assert_eq!(names(&["UNIQUE KEY `u` (`pid`,`x`)", "KEY `fk` (`pid`)"]), ["fk"]);
@@ -164,10 +164,10 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_made_again_under_the_name_a_server_gives_it() {
+    fn recreated_index_gets_server_generated_name() {
         let table = table(&["KEY `i` (`pid`,`x`)"]);
-        assert_eq!(remade(&table, &[], "fk").as_deref(), Some("KEY `fk` (`pid`)"));
-        assert_eq!(remade(&table, &[], "pid").as_deref(), Some("KEY `pid` (`pid`)"));
-        assert_eq!(remade(&table, &[], "other"), None);
+        assert_eq!(recreate_clause(&table, &[], "fk").as_deref(), Some("KEY `fk` (`pid`)"));
+        assert_eq!(recreate_clause(&table, &[], "pid").as_deref(), Some("KEY `pid` (`pid`)"));
+        assert_eq!(recreate_clause(&table, &[], "other"), None);
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parent_is_qualified_only_outside_the_schema_of_its_child() {
+    fn parent_is_qualified_only_across_schemas() {
         let definition = |near: &str, far: &str| {
             format!(
                 "CREATE TABLE `c` (\n  `p` int,\n  CONSTRAINT `a` FOREIGN KEY (`p`) REFERENCES {near} (`id`),\n  \
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_key_gives_its_columns_and_actions() {
+    fn parses_columns_and_actions() {
         let sql = "CREATE TABLE `c` (\n  `a` int,\n  CONSTRAINT `f` FOREIGN KEY (`a`, `b`) REFERENCES `o`.`p (` (`x`, `y`) ON DELETE NO ACTION \
                    ON UPDATE SET NULL\n) ENGINE=InnoDB";
         let expected = ForeignKey {

@@ -5,7 +5,7 @@
 
 use crate::core::table::definition::{Columns, identifier_bytes, quoted, renamed};
 use crate::core::table::difference::{ColumnOutcome, Definition};
-use crate::core::table::fit::holds;
+use crate::core::table::fit::can_store;
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
@@ -35,7 +35,7 @@ pub(crate) struct MergedTable {
 
 /// A conflict between two shards: no definition of the target table suits both.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Contradiction {
+pub(crate) struct ShardConflict {
     /// Describes this shard's change and the other shard's conflicting definition.
     pub reason: String,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Contradiction {
 ///
 /// # Errors
 /// The change contradicts the definition of another shard.
-pub(crate) fn merge(change: &ShardChange<'_>) -> Result<MergedTable, Contradiction> {
+pub(crate) fn merge(change: &ShardChange<'_>) -> Result<MergedTable, ShardConflict> {
     let target = parse(change.target)?;
     let unchanged = |(name, line): &(String, &str)| {
         (
@@ -55,7 +55,7 @@ pub(crate) fn merge(change: &ShardChange<'_>) -> Result<MergedTable, Contradicti
             (*line).to_owned(),
         )
     };
-    let mut merger = ShardMerger {
+    let mut interleaver = ShardMerger {
         change,
         columns: target.columns.iter().map(unchanged).collect(),
         retired: change.before.state.retired_columns.clone(),
@@ -63,18 +63,18 @@ pub(crate) fn merge(change: &ShardChange<'_>) -> Result<MergedTable, Contradicti
         after: parse(change.after)?,
         target,
     };
-    merger.drop_columns();
+    interleaver.drop_columns();
     for (outcome, column) in change.columns.iter().zip(&change.after.columns) {
-        match merger.merge_column(outcome, column) {
+        match interleaver.merge_column(outcome, column) {
             Err(_) if change.is_accepted => {}
             merged => merged?,
         }
     }
-    Ok(merger.finish())
+    Ok(interleaver.finish())
 }
 
-fn parse(table: &TableSchema) -> Result<Definition<'_>, Contradiction> {
-    Definition::of(&table.create_sql).map_err(|reason| Contradiction { reason })
+fn parse(table: &TableSchema) -> Result<Definition<'_>, ShardConflict> {
+    Definition::new(&table.create_sql).map_err(|reason| ShardConflict { reason })
 }
 
 struct ShardMerger<'a> {
@@ -117,7 +117,7 @@ impl<'a> ShardMerger<'a> {
         }
     }
 
-    fn merge_column(&mut self, outcome: &ColumnOutcome, column: &Column) -> Result<(), Contradiction> {
+    fn merge_column(&mut self, outcome: &ColumnOutcome, column: &Column) -> Result<(), ShardConflict> {
         let name = &column.name;
         let line = self.after.column(name).unwrap_or_default();
         let was_retired = self.retired.iter().any(|retired| is_same(retired, name));
@@ -147,11 +147,12 @@ impl<'a> ShardMerger<'a> {
             ));
             return Ok(());
         };
-        let fill = fill_of(line);
+        let fill = fill_clause(line);
         // The target filled this column for all existing rows when the first shard added it. Check whether this shard would fill
         // its own rows with different values.
         let is_filled_otherwise = || {
-            let is_other = |other: &TableSchema| parse(other).is_ok_and(|other| other.column(name).map(fill_of) != Some(fill));
+            let is_other =
+                |other: &TableSchema| parse(other).is_ok_and(|other| other.column(name).map(fill_clause) != Some(fill));
             let is_volatile = ["DEFAULT CURRENT_TIMESTAMP", "DEFAULT ("]
                 .iter()
                 .any(|start| fill.starts_with(start));
@@ -166,8 +167,8 @@ impl<'a> ShardMerger<'a> {
             // Also reject a new expression for a generated column, because it would apply to the rows of all shards.
             Some(old)
                 if (!is_everywhere || column.is_generated)
-                    && self.before.column(old).map(fill_of) != Some(fill)
-                    && self.target.column(old).map(fill_of) != Some(fill) =>
+                    && self.before.column(old).map(fill_clause) != Some(fill)
+                    && self.target.column(old).map(fill_clause) != Some(fill) =>
             {
                 return Err(self.contradiction(name, &format!("defines as `{line}`")));
             }
@@ -181,14 +182,14 @@ impl<'a> ShardMerger<'a> {
         Ok(())
     }
 
-    fn contradiction(&self, name: &str, action: &str) -> Contradiction {
+    fn contradiction(&self, name: &str, action: &str) -> ShardConflict {
         let other = self.holders(name).first().map(|((who, other), column)| {
             let line = parse(other).ok().and_then(|other| other.column(&column.name));
             format!("{who} defines it as `{}`", line.unwrap_or_default())
         });
         let lacking = self.change.others.first().map(|(who, _)| format!("{who} does not have it"));
         let other = other.or(lacking).unwrap_or_default();
-        Contradiction {
+        ShardConflict {
             reason: format!("{action} column {}, while {other}", quoted(name)),
         }
     }
@@ -268,7 +269,7 @@ fn column_of<'a>(table: &'a TableSchema, name: &str) -> Option<&'a Column> {
 
 /// Whether `wide` can store every value of `narrow`.
 fn accepts(wide: &Column, narrow: &Column) -> bool {
-    holds(&wide.kind, &narrow.kind)
+    can_store(&wide.kind, &narrow.kind)
         && (wide.is_nullable || !narrow.is_nullable)
         && (wide.charset == narrow.charset || wide.charset.as_deref() == Some("utf8mb4"))
 }
@@ -283,7 +284,7 @@ fn key_name(line: &str) -> &str {
 }
 
 /// Returns the clause of a column's definition that gives existing rows their values; empty if it has none.
-fn fill_of(line: &str) -> &str {
+fn fill_clause(line: &str) -> &str {
     let attributes = line.split(" COMMENT '").next().unwrap_or(line);
     let start = attributes.find("GENERATED ALWAYS AS").or_else(|| attributes.find("DEFAULT "));
     start.map_or("", |at| &attributes[at..])
@@ -339,7 +340,7 @@ mod tests {
     }
 
     /// Changes the shards one after the other, and returns the target's table after each change.
-    fn roll(first: &str, changes: &[(usize, &str)]) -> Result<Vec<TableSchema>, Contradiction> {
+    fn roll(first: &str, changes: &[(usize, &str)]) -> Result<Vec<TableSchema>, ShardConflict> {
         let (mut shards, mut targets) = ([table(first), table(first)], vec![table(first)]);
         for &(shard, columns) in changes {
             let (before, mut after) = (&shards[shard], table(columns));
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_accepts_both_forms_until_the_last_shard_has_changed() {
+    fn target_accepts_both_definitions_during_rollout() {
         assert_rolls("", ", a INT NOT NULL", ", a INT NOT NULL DEFAULT 0");
         assert_rolls(", a INT NOT NULL", "", ", a INT NOT NULL DEFAULT 0");
         assert_rolls(", a INT", ", a BIGINT", ", a BIGINT");

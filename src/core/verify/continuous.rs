@@ -96,7 +96,7 @@ pub struct PassResult {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
 
 impl PassResult {
-    pub fn of(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {
+    pub fn new(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {
         let mut failed = pass
             .tables
             .iter()
@@ -131,7 +131,7 @@ pub(crate) struct KnownResults {
 
 impl KnownResults {
     /// Copies these results into the report of the current sink task.
-    pub(crate) fn tell(&self, report: &mut ContinuousReport, now_ms: u64) {
+    pub(crate) fn copy_into(&self, report: &mut ContinuousReport, now_ms: u64) {
         report.last_pass = self.last_pass.clone().map(|last| PassResult {
             age_s: now_ms.saturating_sub(last.ended_ms) / 1000,
             ..last
@@ -172,7 +172,7 @@ mod tests {
     use crate::core::verify::report::TableResult;
 
     #[test]
-    fn a_table_that_could_not_be_compared_is_not_called_equal() {
+    fn uncompared_table_is_not_reported_equal() {
         let table = |source: &str, failure: Option<&str>| TableResult {
             source: source.into(),
             rows: 10,
@@ -187,13 +187,13 @@ mod tests {
             ],
             ..VerifyReport::default()
         };
-        let result = PassResult::of(&pass, "now".into(), 5);
+        let result = PassResult::new(&pass, "now".into(), 5);
         assert_eq!((result.rows, result.failed_tables), (30, 2));
         assert_eq!(result.failure.as_deref(), Some("s.b: it is gone"));
     }
 
     #[test]
-    fn a_sink_that_starts_again_is_reported_what_was_known() {
+    fn restarted_sink_gets_previous_results() {
         let known = KnownResults {
             last_pass: Some(PassResult {
                 ended_ms: 1_000,
@@ -203,7 +203,7 @@ mod tests {
             differing: [(TableName::new("s", "a"), "id=1".to_owned())].into(),
         };
         let mut report = ContinuousReport::default();
-        known.tell(&mut report, 8_500);
+        known.copy_into(&mut report, 8_500);
         assert_eq!(report.differences(), 4);
         assert_eq!(report.last_pass.map(|last| last.age_s), Some(7));
         assert_eq!(

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::outline::TableOutline;
 
@@ -17,7 +17,7 @@ pub(crate) const ROWS_MAX: usize = 2000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RowsQuestion {
+pub enum RowsRequest {
     /// The digests of consecutive ranges.
     Ranges {
         /// The first range begins after this key. `None` if it begins with the first row.
@@ -56,7 +56,7 @@ pub enum RowsQuestion {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RowsAnswer {
+pub struct RowsResponse {
     /// The answer to `Ranges`. The list ends when `high` or the maximum number of ranges is reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeDigest>,
@@ -71,7 +71,7 @@ pub struct RowsAnswer {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableName>,
     /// The transactions that the server had executed after the read. The rows reflect no later transaction.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -53,7 +53,7 @@ impl RecentChanges {
     }
 
     /// Records an applied group, whose tables have their target names.
-    pub(crate) fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
+    pub(crate) fn record(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
         if self.rows_per_s == 0 {
             return;
         }
@@ -158,12 +158,12 @@ mod tests {
     }
 
     #[test]
-    fn changed_rows_come_once_and_not_before_their_time() {
+    fn changed_rows_are_due_once_after_delay() {
         let mut changes = RecentChanges::default();
         changes.set_rate(100);
         let (group, tables) = group(1, 3);
-        changes.note(&group, &tables, Duration::from_secs(10));
-        changes.note(&group, &tables, Duration::from_secs(11));
+        changes.record(&group, &tables, Duration::from_secs(10));
+        changes.record(&group, &tables, Duration::from_secs(11));
         let delay = Duration::from_secs(5);
         assert_eq!(count(&changes.due(Duration::from_secs(14), delay)), 0);
         assert_eq!(count(&changes.due(Duration::from_secs(16), delay)), 3);
@@ -172,12 +172,12 @@ mod tests {
     }
 
     #[test]
-    fn of_many_rows_some_are_taken_from_all_over_the_group() {
+    fn large_group_is_sampled_evenly() {
         let mut changes = RecentChanges::default();
         changes.set_rate(10);
         let (group, tables) = group(0, 100);
         for second in 1..=5 {
-            changes.note(&group, &tables, Duration::from_secs(second));
+            changes.record(&group, &tables, Duration::from_secs(second));
         }
         // One second's worth of keys from each group.
         let due = changes.due(Duration::from_secs(1), Duration::ZERO);
@@ -187,12 +187,12 @@ mod tests {
     }
 
     #[test]
-    fn nobody_who_compares_means_a_bound_on_keys() {
+    fn unconsumed_keys_are_bounded() {
         let mut changes = RecentChanges::default();
         changes.set_rate(10);
         let (group, tables) = group(0, 100);
         for second in 1..=500 {
-            changes.note(&group, &tables, Duration::from_secs(second));
+            changes.record(&group, &tables, Duration::from_secs(second));
         }
         assert!(changes.waiting.len() <= 300);
         changes.set_rate(0);

@@ -23,7 +23,7 @@ pub(crate) const REPAIR_SESSION: &str = "SET time_zone = '+00:00', foreign_key_c
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct VerifyOrder {
+pub struct VerifyRequest {
     /// Tables by their source names; empty for all tables of the job.
     pub tables: Vec<TableName>,
     /// One in every `one_of` ranges of each table is read; 1 reads all ranges.
@@ -61,7 +61,7 @@ pub enum Repair {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VerifyReport {
-    pub order: VerifyOrder,
+    pub order: VerifyRequest,
     pub peer: String,
     /// When the verification began (RFC 3339, UTC).
     pub started_at: String,
@@ -99,7 +99,7 @@ pub struct TableResult {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub definition_notes: Vec<String>,
     /// The first rows that differ.
-    pub named: Vec<NamedDifference>,
+    pub named: Vec<ListedDifference>,
     pub is_done: bool,
     /// Why the table was skipped: the reason why its rows are allowed to differ. `None` if they must be equal.
     pub left_out: Option<String>,
@@ -111,7 +111,7 @@ pub struct TableResult {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedDifference {
+pub struct ListedDifference {
     /// The row's key in readable form; empty for a keyless table.
     pub key: String,
     pub kind: DifferenceKind,
@@ -133,7 +133,7 @@ pub struct ColumnDifference {
     pub target: Value,
 }
 
-impl NamedDifference {
+impl ListedDifference {
     fn chars(&self) -> usize {
         let columns = self.columns.iter().map(|found| {
             let values = [&found.source, &found.target].map(|value| value.as_str().map_or(20, str::len));
@@ -145,7 +145,7 @@ impl NamedDifference {
 
 impl VerifyReport {
     /// Returns how many more rows of a table can be listed.
-    pub fn room(&self, table: usize) -> usize {
+    pub fn remaining_capacity(&self, table: usize) -> usize {
         match self.named_chars {
             NAMED_CHARS_MAX.. => 0,
             _ => self
@@ -157,9 +157,9 @@ impl VerifyReport {
     }
 
     /// Counts a table's differing rows, and lists them if there is room.
-    pub fn add(&mut self, table: usize, difference: NamedDifference) {
+    pub fn add(&mut self, table: usize, difference: ListedDifference) {
         self.tables[table].differences += difference.rows;
-        if self.room(table) > 0 {
+        if self.remaining_capacity(table) > 0 {
             self.named_chars += difference.chars();
             self.tables[table].named.push(difference);
         }
@@ -168,7 +168,7 @@ impl VerifyReport {
     /// Returns a shortened report for a running verification. Long lists of rows are sent only at the end, not in reply to
     /// every progress request.
     #[must_use]
-    pub fn of_progress(mut self) -> Self {
+    pub fn progress_only(mut self) -> Self {
         self.tables.iter_mut().for_each(|table| table.named.truncate(NAMED));
         self
     }

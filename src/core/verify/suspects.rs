@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_different_is_proven_and_named() {
+    fn persistent_difference_is_reported() {
         let (source, target) = (
             [row(1, "a"), row(2, "b"), row(3, "c")],
             [row(1, "a"), row(2, "x"), row(4, "d")],
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_on_its_way_is_no_difference() {
+    fn in_flight_row_is_not_difference() {
         let mut suspects = between(&[row(1, "old"), row(2, "old")], &[row(1, "new"), row(2, "old1")]);
         // For row 1, the target was ahead of the first source read. Row 2 now reaches the target.
         suspects.observe_source(&[row(1, "new"), row(2, "new")]);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_never_stands_still_is_never_called_different() {
+    fn constantly_changing_row_is_not_reported() {
         let mut suspects = between(&[row(1, "0")], &[row(1, "x")]);
         for number in 1..100 {
             suspects.observe_source(&[row(1, &format!("{number}"))]);

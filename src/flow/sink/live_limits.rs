@@ -44,7 +44,7 @@ impl LiveLimits {
         self.bytes_max.saturating_mul(3)
     }
 
-    pub fn now(&self) -> GroupLimits {
+    pub fn group_limits(&self) -> GroupLimits {
         let apply = &self.live.borrow().apply;
         GroupLimits {
             transactions: apply.group_transactions,

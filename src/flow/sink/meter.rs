@@ -24,7 +24,7 @@ use crate::core::link::recent_rate::RecentRate;
 use crate::core::link::wait_clock::WaitClock;
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::lag::{BEHIND_MS, LagClock};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -37,7 +37,7 @@ use crate::flow::sink::verify_feed::VerifyFeed;
 /// itself: the lag is measured once a second, and chunks in flight add to it.
 const COPY_LAG_MAX: Duration = Duration::from_secs(10);
 
-const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The source stream counts as unhealthy after this long without a heartbeat, which is three heartbeat intervals.
 const HEALTHY_SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -56,9 +56,9 @@ pub struct SinkMeter {
 #[derive(Debug, Default)]
 struct State {
     status: SinkStatus,
-    received: GtidSet,
+    received: TransactionSet,
     /// Transactions that need no further writes, including those that were filtered out.
-    applied: GtidSet,
+    applied: TransactionSet,
     durable: Position,
     durable_seq: Seq,
     lag: LagClock,
@@ -83,7 +83,7 @@ struct State {
     causes: BTreeMap<StallSource, Redactable>,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
-    uncommitted: Option<(GtidSet, Duration)>,
+    uncommitted: Option<(TransactionSet, Duration)>,
 }
 
 /// What keeps the job from being up to date, in order of precedence. Only the first cause is reported, because the later ones may
@@ -127,7 +127,7 @@ impl SinkMeter {
         state.status.source_uuid.clone_from(&progress.source_uuid);
         state.received = progress.executed.gtids().clone();
         state.applied = progress.executed.gtids().clone();
-        self.feed.begins_at(&state.applied);
+        self.feed.set_start(&state.applied);
         state.durable = progress.executed.clone();
         state.durable_seq = progress.seq;
         state.status.binlog_file.clone_from(&progress.position.file);
@@ -148,7 +148,7 @@ impl SinkMeter {
     }
 
     /// Records why the flow is stalled, with the error code if there is one. The source's next heartbeat clears it.
-    pub fn stuck(&self, source: Option<NodeId>, reason: Redactable, code: Option<ErrorCode>) {
+    pub fn set_stalled(&self, source: Option<NodeId>, reason: Redactable, code: Option<ErrorCode>) {
         let mut state = self.lock();
         state.status.source = source;
         state.status.reason_code = code;
@@ -156,7 +156,7 @@ impl SinkMeter {
         state.status.has_recovered = false;
     }
 
-    /// Sets or clears the cause of a stall. Unlike a reason set by [`Self::stuck`], it is not cleared by heartbeats.
+    /// Sets or clears the cause of a stall. Unlike a reason set by [`Self::set_stalled`], it is not cleared by heartbeats.
     pub fn set_cause(&self, source: StallSource, cause: Option<Redactable>) {
         let causes = &mut self.lock().causes;
         match cause {
@@ -178,7 +178,7 @@ impl SinkMeter {
 
     /// Records the arrival of a transaction's last part. If the transaction ends a prepared XA transaction, `prepared` is the
     /// GTID of that XA transaction.
-    pub fn received(&self, gtid: &Gtid, prepared: Option<&Gtid>, commit_us: u64) {
+    pub fn received(&self, gtid: &TransactionId, prepared: Option<&TransactionId>, commit_us: u64) {
         let mut state = self.lock();
         if state.waits_since.is_none() {
             state.waits_since = Some(self.now());
@@ -189,7 +189,7 @@ impl SinkMeter {
         state.lag.received(commit_us);
     }
 
-    pub fn heartbeat(&self, executed: GtidSet, source_now_us: u64) {
+    pub fn heartbeat(&self, executed: TransactionSet, source_now_us: u64) {
         let now = self.now();
         let state = &mut *self.lock();
         state.last_heartbeat = Some(now);
@@ -209,7 +209,7 @@ impl SinkMeter {
     }
 
     /// Records how much of a large transaction is applied; `None` if it has ended or was aborted.
-    pub fn large(&self, transaction: Option<LargeTransaction>) {
+    pub fn set_large_transaction(&self, transaction: Option<LargeTransaction>) {
         let now = self.now();
         let state = &mut *self.lock();
         if transaction.is_some() {
@@ -220,13 +220,13 @@ impl SinkMeter {
     }
 
     /// Records the start or progress of slow work on the target, such as creating tables. Pass `None` when that work, or a
-    /// statement recorded by `runs_statement`, has ended.
-    pub fn works_on(&self, what: Option<String>) {
+    /// statement recorded by `start_statement`, has ended.
+    pub fn set_activity(&self, what: Option<String>) {
         self.announce(what.map(|what| Activity::new(what.into(), false)));
     }
 
     /// Records the start of a schema change on the target.
-    pub fn runs_statement(&self, statement: Redactable) {
+    pub fn start_statement(&self, statement: Redactable) {
         self.announce(Some(Activity::new(statement, true)));
     }
 
@@ -259,17 +259,17 @@ impl SinkMeter {
     }
 
     /// Records the `Progress::source_uuid` of the job's first commit.
-    pub fn began_at(&self, source_uuid: &str) {
+    pub fn set_first_source(&self, source_uuid: &str) {
         source_uuid.clone_into(&mut self.lock().status.source_uuid);
     }
 
     /// Records the start of a job without saved progress. `executed` is the start position, and `copy` is what will be copied.
-    pub fn started(&self, executed: &GtidSet, copy: &[CopyRow]) {
+    pub fn started(&self, executed: &TransactionSet, copy: &[CopyRow]) {
         let mut state = self.lock();
         state.is_started = true;
         state.received.union(executed);
         state.applied.union(executed);
-        self.feed.reached(executed);
+        self.feed.add_applied(executed);
         state.status.tables = copy.iter().map(table).collect();
         state.set_phase();
     }
@@ -280,25 +280,25 @@ impl SinkMeter {
     }
 
     /// Records transactions that contain no changes for the job. Only their position has to be committed.
-    pub fn empty(&self, transactions: usize, added: &GtidSet) {
+    pub fn record_empty(&self, transactions: usize, added: &TransactionSet) {
         let now = self.now();
         let state = &mut *self.lock();
         state.applied.union(added);
-        self.feed.reached(added);
+        self.feed.add_applied(added);
         state.lag.applied(transactions, &state.applied, now);
-        state.moved(now);
+        state.record_progress(now);
         state.status.totals.transactions += transactions as u64;
     }
 
-    /// Records a committed group. Each of its transactions was either counted earlier as `empty`, or is counted in
+    /// Records a committed group. Each of its transactions was either counted earlier as `record_empty`, or is counted in
     /// `transactions`.
     pub fn committed(&self, group: Committed<'_>) {
         let now = self.now();
         let state = &mut *self.lock();
         state.applied.union(group.added);
-        self.feed.reached(group.added);
+        self.feed.add_applied(group.added);
         state.lag.applied(group.transactions, &state.applied, now);
-        state.moved(now);
+        state.record_progress(now);
         state.durable.clone_from(group.durable);
         state.durable_seq = group.seq;
         state.status.totals.transactions += group.transactions as u64;
@@ -306,7 +306,7 @@ impl SinkMeter {
         state.status.totals.groups += 1;
         state.status.has_recovered |= group.rows > 0;
         if let Some(position) = group.position {
-            state.commits.note(now, group.transactions as u64, group.rows);
+            state.commits.record(now, group.transactions as u64, group.rows);
             state.status.binlog_file.clone_from(&position.file);
             state.status.binlog_pos = position.offset;
         }
@@ -316,7 +316,7 @@ impl SinkMeter {
     pub fn written(&self, group: &Group, tables: &GroupTables) {
         let now = self.now();
         self.feed.written(group, tables);
-        self.lock().row_by_row.note(group, tables, now);
+        self.lock().row_by_row.record(group, tables, now);
     }
 
     /// Returns why the copy must wait; `None` if it can continue.
@@ -364,7 +364,7 @@ impl SinkMeter {
     pub fn status(&self) -> SinkStatus {
         let now = self.now();
         let state = &mut *self.lock();
-        state.rows.note(now, state.status.totals.rows);
+        state.rows.record(now, state.status.totals.rows);
         state.status.rows_per_s = state.rows.per_s().unwrap_or_default();
         state.status.copy_rows_per_s = state.copy_rate(now);
         state.status.received = state.received.to_string();
@@ -386,7 +386,7 @@ impl SinkMeter {
         if let Some(cause) = state.cause(now) {
             (status.reason, status.reason_code) = (Some(cause), None);
         }
-        status.is_stalled = status.reason.is_some() || state.is_at_a_standstill(now);
+        status.is_stalled = status.reason.is_some() || state.is_stalled(now);
         status.caught_up = status.phase == SinkPhase::Streaming && state.causes.is_empty() && state.lag.is_caught_up(now);
         self.feed.set_caught_up(status.caught_up);
         status
@@ -394,8 +394,8 @@ impl SinkMeter {
 
     /// Publishes the status and metrics of `task` until `stop`, and then one last time.
     pub async fn publish(&self, task: &str, status: &watch::Sender<SinkStatus>, stop: CancellationToken) {
-        let mut series = SinkSeries::of(task);
-        let mut tick = tokio::time::interval(PUBLISH_EVERY);
+        let mut series = SinkSeries::new(task);
+        let mut tick = tokio::time::interval(PUBLISH_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -408,7 +408,7 @@ impl SinkMeter {
 
     fn publish_once(&self, status: &watch::Sender<SinkStatus>, series: &mut SinkSeries) {
         let now = self.status();
-        series.follow(&now);
+        series.update(&now);
         status.send_replace(now);
     }
 
@@ -425,10 +425,10 @@ impl SinkMeter {
 pub struct Committed<'a> {
     pub seq: Seq,
     /// The GTIDs that this commit added.
-    pub added: &'a GtidSet,
+    pub added: &'a TransactionSet,
     /// The complete position that is now stored in the progress row.
     pub durable: &'a Position,
-    /// The number of added transactions that were not already counted as `empty`.
+    /// The number of added transactions that were not already counted as `record_empty`.
     pub transactions: usize,
     pub rows: u64,
     /// Binlog position at the end of the group's last transaction; `None` for a chunk of the copy.
@@ -449,7 +449,8 @@ impl State {
             self.copied.clear();
             return None;
         }
-        self.copied.note(now, self.status.tables.iter().map(|table| table.rows).sum());
+        self.copied
+            .record(now, self.status.tables.iter().map(|table| table.rows).sum());
         self.copied.per_s()
     }
 
@@ -476,13 +477,13 @@ impl State {
     }
 
     /// Records progress: a commit, or a transaction that turned out to be empty.
-    fn moved(&mut self, now: Duration) {
+    fn record_progress(&mut self, now: Duration) {
         self.moved_at = now;
         self.waits_since = self.lag.is_waiting().then_some(now);
     }
 
     fn cause(&self, now: Duration) -> Option<Redactable> {
-        let blocks_copy = |(_, since): &&(GtidSet, Duration)| {
+        let blocks_copy = |(_, since): &&(TransactionSet, Duration)| {
             self.status.phase == SinkPhase::Copying && now.saturating_sub(*since) >= BUSY_AFTER
         };
         self.causes.values().next().cloned().or_else(|| {
@@ -496,7 +497,7 @@ impl State {
 
     /// Whether the job lags and has made no recent progress. A long-running operation such as a schema change counts as progress
     /// unless it is waiting for a lock.
-    fn is_at_a_standstill(&self, now: Duration) -> bool {
+    fn is_stalled(&self, now: Duration) -> bool {
         let runs_statement = self.work.is_some() && self.lock_wait.is_none();
         self.status.lag_ms >= Some(BEHIND_MS) && as_ms(now.saturating_sub(self.moved_at)) >= BEHIND_MS && !runs_statement
     }
@@ -548,8 +549,8 @@ fn table(row: &CopyRow) -> TableProgress {
 mod tests {
     use super::*;
 
-    fn set(last: u64) -> GtidSet {
-        GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).expect("a valid set")
+    fn set(last: u64) -> TransactionSet {
+        TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).expect("a valid set")
     }
 
     fn orders() -> TableName {
@@ -559,7 +560,7 @@ mod tests {
     fn open(rows: u64) -> CopyRow {
         CopyRow {
             rows,
-            ..CopyRow::begun(orders(), Some(1000))
+            ..CopyRow::started(orders(), Some(1000))
         }
     }
 
@@ -582,7 +583,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_copies_until_its_last_table_is_done_and_then_streams() {
+    async fn streaming_starts_after_last_table_is_copied() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(4), &Progress::default());
         assert_eq!((meter.status().phase, meter.status().epoch), (SinkPhase::Starting, Epoch(4)));
@@ -602,9 +603,9 @@ mod tests {
             (15, "done")
         );
         meter.copied(&open(0));
-        let anew = meter.status();
+        let restarted = meter.status();
         assert_eq!(
-            (anew.phase, anew.tables[0].rows, anew.tables[0].rows_estimate),
+            (restarted.phase, restarted.tables[0].rows, restarted.tables[0].rows_estimate),
             (SinkPhase::Copying, 0, Some(1000))
         );
     }
@@ -620,7 +621,7 @@ mod tests {
         assert!(meter.status().caught_up);
         meter.heartbeat(set(6), 2_000_000);
         assert!(!meter.status().caught_up);
-        meter.empty(1, &set(6));
+        meter.record_empty(1, &set(6));
         assert!(meter.status().caught_up);
         assert_eq!(meter.durable().executed, "", "passed is not durable");
         commit(&meter, 6, 0);
@@ -634,7 +635,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_prepared_is_shown_with_its_age_and_does_not_stop_the_job_from_being_caught_up() {
+    async fn prepared_xa_does_not_block_caught_up_status() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(1), &Progress::default());
         meter.started(&set(5), &[]);
@@ -657,7 +658,7 @@ mod tests {
             rows: 9,
             bytes: 90,
         };
-        meter.large(Some(large.clone()));
+        meter.set_large_transaction(Some(large.clone()));
         assert_eq!(meter.status().transaction, Some(large));
         meter.forget_received();
         assert_eq!(meter.status().transaction, None, "it ended with its stream");
@@ -665,7 +666,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_copy_is_held_while_changes_are_late_and_goes_on_when_they_are_there() {
+    async fn copy_pauses_while_stream_lags() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(1), &Progress::default());
         meter.started(&set(5), &[open(0)]);
@@ -683,7 +684,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_that_copies_nothing_holds_nothing_whatever_its_lag() {
+    async fn no_copy_means_no_copy_pause() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(1), &Progress::default());
         meter.started(&set(5), &[]);
@@ -693,7 +694,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_is_of_the_last_seconds() {
+    async fn rate_covers_recent_window() {
         let meter = SinkMeter::default();
         for second in 0..20 {
             let _ = meter.status();
@@ -708,7 +709,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_resumed_copy_shows_its_estimate_and_only_its_own_rows_make_it_fast() {
+    async fn resumed_copy_rate_excludes_earlier_rows() {
         let meter = SinkMeter::default();
         let progress = Progress {
             seq: Seq(7),
@@ -732,7 +733,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_target_is_busy_with_is_shown_when_it_takes_long() {
+    async fn slow_target_activity_is_reported() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(1), &Progress::default());
         meter.started(&set(5), &[]);
@@ -741,7 +742,7 @@ mod tests {
             meter.status().work.is_none() && !meter.is_waiting_for_target(),
             "nothing is to be done"
         );
-        let gtid: Gtid = "3e11fa47-71ca-11e1-9e33-c80aa9429562:6".parse().expect("a GTID");
+        let gtid: TransactionId = "3e11fa47-71ca-11e1-9e33-c80aa9429562:6".parse().expect("a GTID");
         meter.received(&gtid, None, 1);
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(meter.status().work, None);
@@ -757,27 +758,27 @@ mod tests {
         assert_eq!((&*work.what, work.for_ms, busy.lock_wait), ("writing rows", 4000, Some(wait)));
         commit(&meter, 6, 1);
         assert_eq!((meter.status().work, meter.status().lock_wait), (None, None));
-        meter.runs_statement("ALTER TABLE shop.orders".into());
+        meter.start_statement("ALTER TABLE shop.orders".into());
         tokio::time::advance(Duration::from_secs(38)).await;
         let work = meter.status().work.expect("a schema change runs");
         assert_eq!((&*work.what, work.for_ms), ("ALTER TABLE shop.orders", 38_000));
-        meter.works_on(None);
+        meter.set_activity(None);
         assert_eq!(meter.status().work, None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_target_that_was_behind_stays_so_until_the_source_is_heard() {
+    async fn lagging_status_persists_until_heartbeat() {
         let meter = SinkMeter::new(Some(Duration::from_secs(60)), VerifyFeed::default());
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(meter.status().lag_ms, Some(65_000));
-        meter.heartbeat(GtidSet::default(), 1_000_000);
+        meter.heartbeat(TransactionSet::default(), 1_000_000);
         assert_eq!(meter.status().lag_ms, Some(0));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_without_a_source_says_why_until_one_sends_a_heartbeat() {
+    async fn stall_reason_clears_on_heartbeat() {
         let meter = SinkMeter::default();
-        meter.stuck(None, "no peer may run the source task".into(), None);
+        meter.set_stalled(None, "no peer may run the source task".into(), None);
         assert_eq!(meter.status().reason.as_deref(), Some("no peer may run the source task"));
         meter.source(NodeId("a".into()));
         assert!(meter.status().reason.is_some(), "to be asked is not to serve");

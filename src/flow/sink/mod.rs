@@ -26,10 +26,10 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, StartPoint};
-use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::SchemaId;
@@ -37,11 +37,11 @@ use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
 use crate::flow::sink::live_limits::LiveLimits;
 use crate::flow::sink::meter::SinkMeter;
-use crate::flow::sink::receiver::Arrived;
+use crate::flow::sink::receiver::ReceivedItem;
 use crate::store::spill::SpillFolder;
 
 /// The items that arrive from the source, in source order.
-pub type ItemReceiver = ByteReceiver<Arrived>;
+pub type ItemReceiver = ByteReceiver<ReceivedItem>;
 
 /// The owner of a job on its target. Only the newest owner can commit. Progress is committed in the same transaction as the rows,
 /// so a crash neither loses nor repeats changes.
@@ -82,7 +82,7 @@ pub trait Sink: Sized + Send {
     }
 
     /// Returns how many previous owners in a row died right after acquiring the job, without committing anything.
-    fn deaths_before(&self) -> u32 {
+    fn previous_crashes(&self) -> u32 {
         0
     }
 
@@ -125,11 +125,11 @@ pub trait OwnershipStore: Send + Sync {
 
     /// Fences out the owner by raising the epoch. Afterwards, only a peer that has seen the new epoch can acquire the fence.
     /// Returns `None` if the job never had an owner.
-    fn fence_out(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EndedOwner>, Self::Error>> + Send;
+    fn fence_out(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
 
     /// Transfers the progress of another cluster or job instance to the requester, and fences out the previous owner. Returns
     /// `None` if there is no such progress, or if the requester already owns it.
-    fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EndedOwner>, Self::Error>> + Send;
+    fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
 
     /// Fences out the owner, and deletes the fence and progress. Returns false if there was nothing to delete.
     fn purge(&self, job: &JobId) -> impl Future<Output = Result<bool, Self::Error>> + Send;
@@ -147,7 +147,7 @@ pub struct ApplyJob {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
-    pub conflict_order: Option<ConflictOrder>,
+    pub resolve_request: Option<ResolveRequest>,
     /// Used to derive the replica IDs with which the sink reads the target's binary log in two-way replication.
     pub cluster_id: ClusterId,
     /// Disk space for rows that wait too long to be kept in memory.
@@ -175,7 +175,7 @@ pub enum StreamEnd {
     /// A schema change or a change to the job's table selection was committed. The next stream uses the new definitions.
     SchemaChanged,
     /// Rows with minimal images caused a conflict or must be compared, so they have to be sent again with full images.
-    WholeImagesNeeded(FlowError),
+    FullImagesNeeded(FlowError),
 }
 
 /// Collects a sink's feedback for the source task, and its measurements for the job's status.
@@ -224,7 +224,7 @@ impl SinkReporter {
     }
 
     /// Returns credit to the source, which may then send that many more bytes.
-    pub fn give_credit(&self, credit: u64) {
+    pub fn grant_credit(&self, credit: u64) {
         self.applied.send_modify(|total| *total += credit);
     }
 

@@ -22,14 +22,14 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for the source peer's checks. Estimated for a few hundred tables, queried sequentially.
-const EXAMINE_LIMIT: Duration = Duration::from_secs(30);
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the target and, if the job has no fence there yet, also the source. Both checks run before the fence is acquired, so
 /// that a refused job leaves nothing on the target, not even the meta schema.
 ///
 /// # Errors
 /// `Refused` with all faults found on the target, or the error that the source's peer reported.
-pub(crate) async fn of_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
+pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
     refuse_circular(args).await?;
     refuse(&S::examine(target, &args.spec).await?, Severity::Fail)?;
     let fence = S::ownership(target).inspect(&args.job).await;
@@ -39,7 +39,7 @@ pub(crate) async fn of_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Re
     let Ok(peer) = (args.choose_source)(&[]) else {
         return Ok(());
     };
-    let reported = timeout(EXAMINE_LIMIT, ask(args, &peer)).await;
+    let reported = timeout(EXAMINE_TIMEOUT, ask(args, &peer)).await;
     match reported {
         Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code.is_fixable_on_server() => {
             Err(FlowError::Reported {
@@ -69,7 +69,7 @@ async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
 async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, FlowError> {
     let spec = Json::new(args.spec.clone());
     let question = Request::ExamineSource { spec };
-    Ok(match args.endpoint.ask(peer.addr, &question).await? {
+    Ok(match args.endpoint.request(peer.addr, &question).await? {
         Response::Examined { report } => report.into_inner(),
         // The other peer runs a version that does not support this request.
         _ => None,
@@ -78,20 +78,20 @@ async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, 
 
 /// Converts a privilege error from the target into a list of all missing privileges. Because a statement has actually failed, the
 /// list also includes privileges whose absence is normally only a warning.
-pub(crate) async fn with_missing_rights<S: Sink>(error: FlowError, target: &S::Spec, spec: &JobSpec) -> FlowError {
+pub(crate) async fn with_missing_privileges<S: Sink>(error: FlowError, target: &S::Spec, spec: &JobSpec) -> FlowError {
     let (error, has_run) = match error {
         FlowError::FirstStart(error) => (*error, false),
         other => (other, true),
     };
     if !matches!(&error, FlowError::Database(failure) if failure.code == ErrorCode::MissingPrivilege) {
-        return error.judged(has_run);
+        return error.classify(has_run);
     }
     let examined = S::examine(target, spec).await;
     match examined.and_then(|findings| refuse(&findings, Severity::Warn)) {
         Err(FlowError::Refused(faults)) => FlowError::Refused(faults),
         _ => error,
     }
-    .judged(has_run)
+    .classify(has_run)
 }
 
 /// Fails with all findings of severity `least` or worse.

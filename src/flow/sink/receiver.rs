@@ -16,7 +16,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
 use crate::core::link::window::GrantWindow;
 use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::SchemaId;
@@ -37,14 +37,14 @@ use crate::wire::pieces::Pieces;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Shortest time between two acknowledgements (docs/ARCHITECTURE.md).
-const ACK_EVERY: Duration = Duration::from_millis(50);
+const ACK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often the receiver checks whether the copy must pause because of replication lag. The lag itself is measured once a
 /// second, so each value is checked four times.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the sink's input queue is sampled. This gives twenty samples per window of the reported wait percentage.
-const SAMPLE_QUEUE_EVERY: Duration = Duration::from_millis(250);
+const SAMPLE_QUEUE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Once this many bytes of credit have accumulated, they are returned immediately (docs/ARCHITECTURE.md). For a small window, the
 /// threshold is lowered to a quarter of the window, because the source would otherwise stall.
@@ -56,7 +56,7 @@ const CREDIT_ROUND_TRIPS: u32 = 4;
 
 /// An item, and the credit that is released when it has been applied.
 #[derive(Debug)]
-pub struct Arrived {
+pub struct ReceivedItem {
     pub item: Item,
     /// The batch's size on the link if this is the last item of its batch, otherwise 0.
     pub credit: u64,
@@ -71,7 +71,7 @@ pub struct ReceiverArgs {
     /// Sends frames to the source.
     pub acks: FrameSender,
     /// Passes items to the applier.
-    pub items: ByteSender<Arrived>,
+    pub items: ByteSender<ReceivedItem>,
     pub meter: Arc<SinkMeter>,
     /// The initial window: bytes of batches that the source may have in flight.
     pub window_bytes: u64,
@@ -112,9 +112,9 @@ pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
     }
 }
 
-async fn sample_queue(items: &ByteSender<Arrived>, meter: &SinkMeter) -> Infallible {
+async fn sample_queue(items: &ByteSender<ReceivedItem>, meter: &SinkMeter) -> Infallible {
     loop {
-        tokio::time::sleep(SAMPLE_QUEUE_EVERY).await;
+        tokio::time::sleep(SAMPLE_QUEUE_INTERVAL).await;
         meter.queued(items.depth());
     }
 }
@@ -122,7 +122,7 @@ async fn sample_queue(items: &ByteSender<Arrived>, meter: &SinkMeter) -> Infalli
 async fn receive(
     peer: &NodeId,
     frames: &mut FrameReceiver,
-    items: &ByteSender<Arrived>,
+    items: &ByteSender<ReceivedItem>,
     meter: &SinkMeter,
 ) -> Result<Infallible, FlowError> {
     let mut pieces = Pieces::new(BATCH_BYTES_MAX);
@@ -134,17 +134,17 @@ async fn receive(
             while_: "the sink task was receiving",
         })?;
         if matches!(frame.kind, DATA | DATA_PIECE) {
-            if let Some(body) = pieces.take(frame)? {
-                hand_over(body, items, meter).await?;
+            if let Some(body) = pieces.push(frame)? {
+                forward_batch(body, items, meter).await?;
             }
         } else {
-            follow(peer, SourceToSink::from_frame(&frame)?, meter)?;
+            handle_message(peer, SourceToSink::from_frame(&frame)?, meter)?;
         }
     }
 }
 
 /// Passes the items of a batch to the applier. Waits while the applier's queue is full.
-async fn hand_over(body: Bytes, items: &ByteSender<Arrived>, meter: &SinkMeter) -> Result<(), FlowError> {
+async fn forward_batch(body: Bytes, items: &ByteSender<ReceivedItem>, meter: &SinkMeter) -> Result<(), FlowError> {
     let bytes_wire = body.len() as u64;
     let batch = decode_batch(body)?;
     let weights: Vec<usize> = batch.iter().map(item_bytes).collect();
@@ -157,12 +157,12 @@ async fn hand_over(body: Bytes, items: &ByteSender<Arrived>, meter: &SinkMeter) 
             _ => {}
         }
         let credit = if at == last { bytes_wire } else { 0 };
-        items.send(Arrived { item, credit }, weight).await?;
+        items.send(ReceivedItem { item, credit }, weight).await?;
     }
     Ok(())
 }
 
-fn follow(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Result<(), FlowError> {
+fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Result<(), FlowError> {
     match message {
         SourceToSink::Accepted { .. } => Ok(()),
         SourceToSink::Heartbeat {
@@ -170,7 +170,7 @@ fn follow(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Result<(),
             source_now_us,
             doubt,
         } => {
-            let executed = GtidSet::parse(&executed).map_err(|error| WireError::Malformed {
+            let executed = TransactionSet::parse(&executed).map_err(|error| WireError::Malformed {
                 what: "a heartbeat",
                 reason: error.to_string(),
             })?;
@@ -213,10 +213,10 @@ impl Window {
 
     /// Returns the credit to grant after `bytes` were applied. If the window is too small to keep the link busy, extra credit is
     /// added to enlarge it.
-    fn give_back(&mut self, bytes: u64, round_trip: Duration) -> u64 {
+    fn release(&mut self, bytes: u64, round_trip: Duration) -> u64 {
         let lacks = self
             .grant
-            .gave_back(bytes, round_trip * CREDIT_ROUND_TRIPS + ACK_EVERY, self.began.elapsed());
+            .on_credit(bytes, round_trip * CREDIT_ROUND_TRIPS + ACK_INTERVAL, self.began.elapsed());
         let more = self.growth.take(lacks);
         self.grant.grow(more);
         bytes + more
@@ -299,7 +299,7 @@ async fn acknowledge(
                 continue;
             }
         }
-        let due = sent_at + ACK_EVERY;
+        let due = sent_at + ACK_INTERVAL;
         while *consumed.borrow_and_update() - granted < at_once {
             tokio::select! {
                 changed = consumed.changed() => changed.map_err(is_applier_gone)?,
@@ -309,7 +309,7 @@ async fn acknowledge(
         }
         let total = *consumed.borrow_and_update();
         if total > granted {
-            let bytes = window.give_back(total - granted, acks.round_trip());
+            let bytes = window.release(total - granted, acks.round_trip());
             acks.send(&SinkToSource::Credit { bytes }).await?;
             granted = total;
         }

@@ -39,24 +39,24 @@ pub(crate) struct SinkSeries {
 }
 
 impl SinkSeries {
-    pub(crate) fn of(task: &str) -> Self {
+    pub(crate) fn new(task: &str) -> Self {
         Self {
-            bytes: RECEIVER_BYTES.of(task),
-            transactions: APPLIER_TRANSACTIONS.of(task),
-            groups: APPLIER_GROUPS.of(task),
-            rows: APPLIER_ROWS.of(task),
-            one_by_one: APPLIER_ROWS_ONE_BY_ONE.of(task),
-            conflicts: APPLIER_CONFLICTS.of(task),
-            lag: APPLIER_LAG.of(task),
-            queue: APPLIER_QUEUE.of(task),
-            target_wait: APPLIER_TARGET_WAIT.of(task).into(),
-            compared: VERIFY_CHANGED_ROWS.of(task),
-            differing: VERIFY_DIFFERENCES.of(task),
-            pass_ended: VERIFY_PASS_ENDED.of(task),
-            failed_tables: VERIFY_FAILED_TABLES.of(task),
-            copied_rows: COPY_APPLIED_ROWS.of(task),
-            estimated_rows: COPY_ESTIMATED_ROWS.of(task),
-            pending_tables: COPY_PENDING_TABLES.of(task),
+            bytes: RECEIVER_BYTES.with_label(task),
+            transactions: APPLIER_TRANSACTIONS.with_label(task),
+            groups: APPLIER_GROUPS.with_label(task),
+            rows: APPLIER_ROWS.with_label(task),
+            one_by_one: APPLIER_ROWS_ONE_BY_ONE.with_label(task),
+            conflicts: APPLIER_CONFLICTS.with_label(task),
+            lag: APPLIER_LAG.with_label(task),
+            queue: APPLIER_QUEUE.with_label(task),
+            target_wait: APPLIER_TARGET_WAIT.with_label(task).into(),
+            compared: VERIFY_CHANGED_ROWS.with_label(task),
+            differing: VERIFY_DIFFERENCES.with_label(task),
+            pass_ended: VERIFY_PASS_ENDED.with_label(task),
+            failed_tables: VERIFY_FAILED_TABLES.with_label(task),
+            copied_rows: COPY_APPLIED_ROWS.with_label(task),
+            estimated_rows: COPY_ESTIMATED_ROWS.with_label(task),
+            pending_tables: COPY_PENDING_TABLES.with_label(task),
             last_compared: 0,
             last: TaskTotals::default(),
             last_one_by_one: 0,
@@ -65,7 +65,7 @@ impl SinkSeries {
     }
 
     /// Adds the increase since the last call to the counters.
-    pub(crate) fn follow(&mut self, status: &SinkStatus) {
+    pub(crate) fn update(&mut self, status: &SinkStatus) {
         let totals = status.totals;
         self.bytes.increment(totals.bytes_wire - self.last.bytes_wire);
         self.transactions.increment(totals.transactions - self.last.transactions);
@@ -82,7 +82,7 @@ impl SinkSeries {
         self.epoch = status.epoch;
         self.lag.set(status.lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64 / 1000.0));
         self.queue.set(status.queue_bytes as f64);
-        self.target_wait.follow(status.target_wait.total_ms);
+        self.target_wait.update(status.target_wait.total_ms);
         let report = status.verification.as_ref();
         let compared = report.map_or(0, |report| report.changed.compared);
         self.compared.increment(compared.saturating_sub(self.last_compared));
@@ -94,11 +94,11 @@ impl SinkSeries {
             .set(last_pass.map_or(f64::NAN, |last| last.ended_ms as f64 / 1000.0));
         self.failed_tables
             .set(last_pass.map_or(f64::NAN, |last| last.failed_tables as f64));
-        self.follow_copy(&status.tables);
+        self.update_copy(&status.tables);
         self.last = totals;
     }
 
-    fn follow_copy(&self, tables: &[TableProgress]) {
+    fn update_copy(&self, tables: &[TableProgress]) {
         let total = |of_table: fn(&TableProgress) -> Option<u64>| {
             let sum: Option<u64> = tables.iter().map(of_table).sum();
             sum.filter(|_| !tables.is_empty()).map_or(f64::NAN, |sum| sum as f64)
@@ -124,16 +124,16 @@ mod tests {
             rows_estimate: Some(100),
         };
         let (recorder, rendered) = Metrics::detached();
-        let series = metrics::with_local_recorder(&recorder, || SinkSeries::of("a/sink"));
+        let series = metrics::with_local_recorder(&recorder, || SinkSeries::new("a/sink"));
         let assert_sample = |name: &str, value: &str| {
             let (text, sample) = (rendered.render(), format!("{name}{{task=\"a/sink\"}} {value}\n"));
             assert!(text.contains(&sample), "no {sample} in {text}");
         };
-        series.follow_copy(&[table("done", 70), table("copying", 20), table("waiting", 0)]);
+        series.update_copy(&[table("done", 70), table("copying", 20), table("waiting", 0)]);
         assert_sample(COPY_APPLIED_ROWS.name, "90");
         assert_sample(COPY_ESTIMATED_ROWS.name, "270");
         assert_sample(COPY_PENDING_TABLES.name, "2");
-        series.follow_copy(&[]);
+        series.update_copy(&[]);
         assert_sample(COPY_PENDING_TABLES.name, "NaN");
     }
 }

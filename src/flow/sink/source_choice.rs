@@ -11,25 +11,25 @@ use crate::core::backoff::Backoff;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Generation, NodeId};
-use crate::core::ownership::crash_backoff::{DEATH_AFTER_MAX, hold_after};
+use crate::core::ownership::crash_backoff::{DEATH_AFTER_MAX, delay_after};
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{ChooseSource, SourcePeer};
 
 /// How long a failure counts against a peer.
-const REMEMBERED: Duration = Duration::from_secs(60);
-/// Number of failures within `REMEMBERED` after which a peer is avoided.
+const FAILURE_WINDOW: Duration = Duration::from_secs(60);
+/// Number of failures within `FAILURE_WINDOW` after which a peer is avoided.
 const FAILURES_MAX: usize = 3;
 /// Initial delay before a failed peer is retried. It doubles with each failure of that peer.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const DELAY_MIN: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Maximum delay after a refused login or a missing privilege. It is long because servers count wrong passwords and may lock the
 /// account.
-const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);
+const REFUSED_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The backoff is reset after a source has served for this long.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 
 /// Tracks the source peers' failures in the last minute. The list stays short, because each retry of a peer waits at least
-/// `PAUSE_MIN`.
+/// `DELAY_MIN`.
 #[derive(Debug, Default)]
 pub(crate) struct SourceChoice {
     failures: Vec<Failure>,
@@ -71,7 +71,7 @@ impl SourceChoice {
 
     /// Returns the number of peers that appear to have crashed while running the source task, and the remaining backoff before
     /// the next attempt. Returns `None` if no backoff is in effect.
-    pub(crate) fn held(&self) -> Option<(u32, Duration)> {
+    pub(crate) fn crash_delay(&self) -> Option<(u32, Duration)> {
         let left = self.crashes.held_until?.saturating_duration_since(Instant::now());
         (!left.is_zero()).then_some((self.crashes.deaths, left))
     }
@@ -88,13 +88,13 @@ impl SourceChoice {
         let is_waiting = matches!(error, FlowError::Reported { report, .. } if report.code == ErrorCode::WaitingForTransaction);
         let is_good = !is_waiting && self.chosen_at.is_some_and(|at| at.elapsed() >= GOOD_AFTER);
         let pause_max = if is_waiting || error.is_fixable_on_server() {
-            REFUSED_PAUSE_MAX
+            REFUSED_DELAY_MAX
         } else {
-            PAUSE_MAX
+            DELAY_MAX
         };
         let pause = match self.last_failure(node) {
-            Some(last) if !is_good => Backoff::doubling(PAUSE_MIN, pause_max).after(last.pause),
-            _ => PAUSE_MIN,
+            Some(last) if !is_good => Backoff::doubling(DELAY_MIN, pause_max).after(last.pause),
+            _ => DELAY_MIN,
         };
         self.failures.push(Failure {
             node: node.clone(),
@@ -105,7 +105,7 @@ impl SourceChoice {
     }
 
     /// Returns the delay before the next attempt on this peer. There is no delay unless the peer has failed.
-    pub(crate) fn pause(&self, node: &NodeId) -> Duration {
+    pub(crate) fn retry_delay(&self, node: &NodeId) -> Duration {
         self.last_failure(node)
             .map_or(Duration::ZERO, |last| last.pause.saturating_sub(last.at.elapsed()))
     }
@@ -115,7 +115,7 @@ impl SourceChoice {
     }
 
     fn avoided(&mut self) -> Vec<NodeId> {
-        self.failures.retain(|failure| failure.at.elapsed() < REMEMBERED);
+        self.failures.retain(|failure| failure.at.elapsed() < FAILURE_WINDOW);
         let mut nodes: Vec<NodeId> = self.failures.iter().map(|failure| failure.node.clone()).collect();
         nodes.sort();
         nodes.dedup();
@@ -143,7 +143,7 @@ impl Crashes {
         if let Some(at) = self.suspects.iter().position(has_died) {
             self.suspects.remove(at);
             self.deaths += 1;
-            self.held_until = hold_after(self.deaths).map(|time| Instant::now() + time);
+            self.held_until = delay_after(self.deaths).map(|time| Instant::now() + time);
         }
     }
 }
@@ -200,19 +200,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_is_avoided_after_three_failures_in_a_minute() {
+    async fn peer_is_avoided_after_three_failures_in_a_minute() {
         let (mut choice, choose) = (SourceChoice::default(), first_of(&["a", "b"]));
         for _ in 0..3 {
             assert_eq!(name(choice.choose(&choose)).as_deref(), Some("a"));
             choice.failed(&started("a", 1), &PASSING, true);
         }
         assert_eq!(name(choice.choose(&choose)).as_deref(), Some("b"));
-        tokio::time::advance(REMEMBERED).await;
+        tokio::time::advance(FAILURE_WINDOW).await;
         assert_eq!(name(choice.choose(&choose)).as_deref(), Some("a"), "forgiven");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_that_cannot_is_avoided_at_once_unless_it_is_the_only_one() {
+    async fn incapable_peer_is_avoided_unless_alone() {
         let mut choice = SourceChoice::default();
         choice.failed(&started("a", 1), &cannot(), true);
         assert_eq!(name(choice.choose(&first_of(&["a", "b"]))).as_deref(), Some("b"));
@@ -221,37 +221,37 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pause_doubles_up_to_its_limit_and_starts_anew_after_a_good_source() {
+    async fn delay_doubles_and_resets_after_success() {
         let (mut choice, choose) = (SourceChoice::default(), first_of(&["a"]));
         let mut pauses = Vec::new();
         for _ in 0..6 {
             choice.choose(&choose).unwrap();
             choice.failed(&started("a", 1), &PASSING, true);
-            pauses.push(choice.pause(&node("a")).as_millis());
+            pauses.push(choice.retry_delay(&node("a")).as_millis());
         }
         assert_eq!(pauses, [500, 1000, 2000, 4000, 5000, 5000]);
-        tokio::time::advance(PAUSE_MAX).await;
-        assert_eq!(choice.pause(&node("a")), Duration::ZERO);
+        tokio::time::advance(DELAY_MAX).await;
+        assert_eq!(choice.retry_delay(&node("a")), Duration::ZERO);
         choice.choose(&choose).unwrap();
         tokio::time::advance(GOOD_AFTER).await;
         choice.failed(&started("a", 1), &PASSING, true);
-        assert_eq!(choice.pause(&node("a")), PAUSE_MIN);
+        assert_eq!(choice.retry_delay(&node("a")), DELAY_MIN);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_successor_of_a_failed_source_is_asked_at_once_however_many_failed_before() {
+    async fn replacement_source_is_tried_immediately() {
         let mut choice = SourceChoice::default();
         for _ in 0..5 {
             choice.failed(&started("a", 1), &PASSING, true);
         }
         assert_eq!(
-            (choice.pause(&node("a")), choice.pause(&node("b"))),
-            (PAUSE_MAX, Duration::ZERO)
+            (choice.retry_delay(&node("a")), choice.retry_delay(&node("b"))),
+            (DELAY_MAX, Duration::ZERO)
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_is_asked_for_a_while_after_two_peers_died_of_the_task() {
+    async fn backs_off_after_two_source_crashes() {
         let mut choice = SourceChoice::default();
         let mut fail_at = |generation: u64, has_served: bool| {
             let peer = started("a", generation);
@@ -259,7 +259,7 @@ mod tests {
                 .choose(&(Arc::new(move |_: &[NodeId]| Ok(peer.clone())) as ChooseSource))
                 .unwrap();
             choice.failed(&started("a", generation), &PASSING, has_served);
-            choice.held().map(|(deaths, left)| (deaths, left.as_secs()))
+            choice.crash_delay().map(|(deaths, left)| (deaths, left.as_secs()))
         };
         assert_eq!(
             [fail_at(1, false), fail_at(1, false), fail_at(1, false)],

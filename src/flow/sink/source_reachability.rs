@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::BetterPlaced;
+use crate::flow::sink::task::FindBetterPeer;
 
 /// Number of consecutive failures before the sink considers moving. The first failure is the broken stream, and the second shows
 /// that a new stream cannot be opened.
 const FAILURES_MIN: u32 = 2;
 /// Minimum interval between two polls of the other peers.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts consecutive attempts to reach a source that ended in a network failure.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl SourceReachability {
     }
 
     /// Records that, as far as this peer sees, no peer is eligible to run the source.
-    pub(crate) fn nobody(&mut self) {
+    pub(crate) fn no_eligible_peer(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
 
@@ -46,13 +46,13 @@ impl SourceReachability {
     ///
     /// # Errors
     /// Another peer can reach a source, and should run the sink.
-    pub(crate) async fn relocate(&mut self, better_placed: &BetterPlaced) -> Result<(), FlowError> {
-        let is_early = self.asked_at.is_some_and(|at| at.elapsed() < ASK_EVERY);
+    pub(crate) async fn relocate(&mut self, find_better_peer: &FindBetterPeer) -> Result<(), FlowError> {
+        let is_early = self.asked_at.is_some_and(|at| at.elapsed() < QUERY_INTERVAL);
         if self.failures < FAILURES_MIN || is_early {
             return Ok(());
         }
         self.asked_at = Some(Instant::now());
-        match better_placed().await {
+        match find_better_peer().await {
             Some(peer) => Err(FlowError::Relocated { peer }),
             None => Ok(()),
         }
@@ -70,10 +70,10 @@ mod tests {
         limit: Duration::from_secs(5),
     };
 
-    fn asked(answer: Option<&'static str>) -> (BetterPlaced, Arc<AtomicU32>) {
+    fn asked(answer: Option<&'static str>) -> (FindBetterPeer, Arc<AtomicU32>) {
         let times = Arc::new(AtomicU32::new(0));
         let counted = times.clone();
-        let ask: BetterPlaced = Arc::new(move || {
+        let ask: FindBetterPeer = Arc::new(move || {
             counted.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move { answer.map(str::to_owned) })
         });
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_broken_stream_moves_nothing_and_a_second_dead_path_does() {
+    async fn relocates_only_after_second_network_failure() {
         let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
         reachability.failed(&SILENT);
         assert!(reachability.relocate(&ask).await.is_ok());
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_source_that_answers_with_a_fault_is_reached() {
+    async fn source_error_counts_as_reachable() {
         let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
         for _ in 0..5 {
             reachability.failed(&SILENT);
@@ -103,10 +103,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn while_nobody_is_better_placed_it_stays_and_asks_every_ten_seconds() {
+    async fn polls_for_better_peer_every_ten_seconds() {
         let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(None));
         for _ in 0..60 {
-            reachability.nobody();
+            reachability.no_eligible_peer();
             assert!(reachability.relocate(&ask).await.is_ok());
             tokio::time::advance(Duration::from_secs(1)).await;
         }

@@ -35,7 +35,7 @@ pub(crate) enum SubscriptionEnd {
     /// A schema change or a change to the job's table selection was committed, so the sink must subscribe again.
     SchemaChanged,
     /// Rows with minimal images caused a conflict or must be compared: subscribe again to get full images.
-    WholeImagesNeeded(FlowError),
+    FullImagesNeeded(FlowError),
     /// The source failed, or the link to it failed.
     SourceFailed(FlowError),
 }
@@ -95,14 +95,14 @@ pub(crate) async fn run<S: Sink>(
         limits: LiveLimits::new(args.live.clone(), args.memory_bytes / 4),
         restarts: args.restarts,
         skips: args.skips.clone(),
-        conflict_order: args.conflict_order.clone(),
+        resolve_request: args.resolve_request.clone(),
         cluster_id: args.cluster_id.clone(),
         spill: args.spill.clone(),
     };
     match sink.apply(&job, arrived, &report, stop).await? {
         StreamEnd::Stopped => Ok(SubscriptionEnd::Stopped),
         StreamEnd::SchemaChanged => Ok(SubscriptionEnd::SchemaChanged),
-        StreamEnd::WholeImagesNeeded(error) => Ok(SubscriptionEnd::WholeImagesNeeded(error)),
+        StreamEnd::FullImagesNeeded(error) => Ok(SubscriptionEnd::FullImagesNeeded(error)),
         StreamEnd::Drained => Ok(SubscriptionEnd::SourceFailed(match receiving.join_next().await {
             Some(Ok(Err(error))) => error,
             Some(Err(panicked)) if panicked.is_panic() => std::panic::resume_unwind(panicked.into_panic()),

@@ -15,16 +15,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::check::circular::Rivals;
+use crate::core::check::circular::PrecedingJobs;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
-use crate::core::ownership::crash_backoff::hold_after;
+use crate::core::ownership::crash_backoff::delay_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
 use crate::core::ownership::nomination::PROTECTION;
 use crate::core::redactable::redactable;
@@ -43,17 +43,17 @@ use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 
 /// Maximum time that stopping the flow may take.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay before the target is acquired again after an error on the target.
-const ACQUIRE_PAUSE: Duration = Duration::from_millis(500);
+const ACQUIRE_DELAY: Duration = Duration::from_millis(500);
 
 /// How many times in a row the target may be reacquired without a commit in between. After that, the target's error is returned
 /// to the supervising task instead of being retried here.
 const ACQUIRES_IDLE_MAX: u32 = 3;
 
 /// Delay before the next attempt to choose a source peer, when no peer is eligible.
-const CHOICE_PAUSE: Duration = Duration::from_secs(1);
+const CHOICE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePeer {
@@ -73,7 +73,7 @@ pub type LeaveSource = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Syn
 
 /// Polls the other peers for one that is eligible to run the sink and can reach both the target and a source. Returns that peer's
 /// name within a few seconds.
-pub type BetterPlaced = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+pub type FindBetterPeer = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// Events that are reported immediately to the actor that runs the flow.
 #[derive(Debug)]
@@ -115,15 +115,15 @@ pub struct SinkArgs {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
-    pub conflict_order: Option<ConflictOrder>,
+    pub resolve_request: Option<ResolveRequest>,
     /// Other jobs of the cluster that may conflict with this one and keep it from running.
-    pub rivals: Rivals,
+    pub rivals: PrecedingJobs,
     pub endpoint: Endpoint,
     pub choose_source: ChooseSource,
     /// Decides when to move the source task away from a working peer.
     pub leave_source: LeaveSource,
     /// Finds another peer for the sink when this peer cannot reach a source.
-    pub better_placed: BetterPlaced,
+    pub find_better_peer: FindBetterPeer,
     pub events: mpsc::Sender<SinkEvent>,
     pub status: watch::Sender<SinkStatus>,
     /// Initial limit on bytes of batches in flight; capped at a quarter of `memory_bytes`.
@@ -158,8 +158,8 @@ pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationTok
     let task = task_label(&args.job.name);
     let owning = async {
         let outcome = tokio::select! {
-            outcome = prepared::<S>(&args, &target, &meter, &stop) => outcome,
-            () = time_out(&stop) => Err(FlowError::StopTimedOut { limit: STOP_LIMIT }),
+            outcome = check_and_run::<S>(&args, &target, &meter, &stop) => outcome,
+            () = time_out(&stop) => Err(FlowError::StopTimedOut { limit: STOP_TIMEOUT }),
             // The target can no longer respond. The outcome of commits in flight is unknown; the next owner reads it from the
             // target.
             error = S::unreachable(&target, &meter) => Err(error),
@@ -174,11 +174,11 @@ pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationTok
 
 async fn time_out(stop: &CancellationToken) {
     stop.cancelled().await;
-    tokio::time::sleep(STOP_LIMIT).await;
+    tokio::time::sleep(STOP_TIMEOUT).await;
 }
 
 /// Checks that the databases meet the job's requirements, then acquires the target and runs the job.
-async fn prepared<S: Sink>(
+async fn check_and_run<S: Sink>(
     args: &SinkArgs,
     target: &S::Spec,
     meter: &Arc<SinkMeter>,
@@ -187,10 +187,10 @@ async fn prepared<S: Sink>(
     compile_patterns(&args.spec.selection).await?;
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
-        checked = prerequisites::of_new_job::<S>(args, target) => checked.map_err(|error| error.judged(was_owned(args)))?,
+        checked = prerequisites::check_new_job::<S>(args, target) => checked.map_err(|error| error.classify(was_owned(args)))?,
     }
-    match own::<S>(args, target, meter, stop).await {
-        Err(error) => Err(prerequisites::with_missing_rights::<S>(error, target, &args.spec).await),
+    match run_as_owner::<S>(args, target, meter, stop).await {
+        Err(error) => Err(prerequisites::with_missing_privileges::<S>(error, target, &args.spec).await),
         ended => ended,
     }
 }
@@ -202,7 +202,7 @@ fn was_owned(args: &SinkArgs) -> bool {
 
 /// Acquires the target, and applies changes from sources for as long as this task owns it. Acquires the target again after each
 /// connection loss.
-async fn own<S: Sink>(
+async fn run_as_owner<S: Sink>(
     args: &SinkArgs,
     target: &S::Spec,
     meter: &Arc<SinkMeter>,
@@ -217,7 +217,7 @@ async fn own<S: Sink>(
         let is_first = last.is_none();
         let has_run = !is_first || was_owned(args);
         let acquired = S::acquire(target, request(args)).await;
-        let mut sink = acquired.map_err(|error| error.judged(has_run))?;
+        let mut sink = acquired.map_err(|error| error.classify(has_run))?;
         let (epoch, seq) = (sink.epoch(), sink.progress().seq);
         if sink.progress().is_fresh()
             && let Some(applied) = meter.committed_so_far().or(args.committed_before.clone())
@@ -242,8 +242,8 @@ async fn own<S: Sink>(
             },
         )
         .await?;
-        if is_first && let Some(time) = hold_after(sink.deaths_before()) {
-            hold(args, sink.deaths_before(), time, meter, stop).await;
+        if is_first && let Some(time) = delay_after(sink.previous_crashes()) {
+            back_off(args, sink.previous_crashes(), time, meter, stop).await;
             if stop.is_cancelled() {
                 return sink.release().await;
             }
@@ -253,14 +253,14 @@ async fn own<S: Sink>(
         }
         let error = match follow_sources(args, &mut sink, meter, stop).await {
             Ok(()) => return sink.release().await,
-            Err(error) => error.judged(!sink.progress().is_fresh()),
+            Err(error) => error.classify(!sink.progress().is_fresh()),
         };
         meter.conflicts(sink.conflicts());
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
             Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.job, epoch = epoch.0, %error, "target failed, acquiring it again");
-                meter.stuck(
+                meter.set_stalled(
                     None,
                     redactable!("the target failed: {}", error.message()),
                     Some(error.code()),
@@ -268,7 +268,7 @@ async fn own<S: Sink>(
                 sink.close().await;
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
-                    () = tokio::time::sleep(ACQUIRE_PAUSE) => continue,
+                    () = tokio::time::sleep(ACQUIRE_DELAY) => continue,
                 }
             }
             // The original error matters more than a subsequent failure to release the fence.
@@ -300,20 +300,24 @@ fn lost_progress(applied: &str) -> Fault {
 
 /// Backs off before starting, because the job appears to have crashed its previous owners. A restart by an operator ends the
 /// wait.
-async fn hold(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, stop: &CancellationToken) {
+async fn back_off(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, stop: &CancellationToken) {
     warn!(job = %args.job, deaths, hold = ?time, "job start delayed: several peers in a row exited right after starting it");
     let until = Instant::now() + time;
     while Instant::now() < until && !stop.is_cancelled() {
-        meter.stuck(None, held("sink task", deaths, until - Instant::now(), args).into(), None);
+        meter.set_stalled(
+            None,
+            backoff_message("sink task", deaths, until - Instant::now(), args).into(),
+            None,
+        );
         tokio::select! {
             () = stop.cancelled() => {}
-            () = tokio::time::sleep(CHOICE_PAUSE) => {}
+            () = tokio::time::sleep(CHOICE_DELAY) => {}
         }
     }
 }
 
 /// Returns the message that explains a backoff after crashes to operators.
-fn held(task: &str, deaths: u32, left: Duration, args: &SinkArgs) -> String {
+fn backoff_message(task: &str, deaths: u32, left: Duration, args: &SinkArgs) -> String {
     format!(
         "start delayed for another {} s: the last {deaths} peers that started the {task} of this job exited right afterwards, \
          and the same may happen to the next peer. Check their logs; `peer restart {}` starts the job immediately",
@@ -357,21 +361,21 @@ async fn follow_sources<S: Sink>(
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,
             Err(reason) => {
-                meter.stuck(None, reason.into(), None);
-                reachability.nobody();
-                reachability.relocate(&args.better_placed).await?;
-                rest(sink, meter, CHOICE_PAUSE, stop).await?;
+                meter.set_stalled(None, reason.into(), None);
+                reachability.no_eligible_peer();
+                reachability.relocate(&args.find_better_peer).await?;
+                idle_for(sink, meter, CHOICE_DELAY, stop).await?;
                 continue;
             }
         };
-        if let Some((deaths, left)) = choice.held() {
-            meter.stuck(None, held("source task", deaths, left, args).into(), None);
-            rest(sink, meter, CHOICE_PAUSE, stop).await?;
+        if let Some((deaths, left)) = choice.crash_delay() {
+            meter.set_stalled(None, backoff_message("source task", deaths, left, args).into(), None);
+            idle_for(sink, meter, CHOICE_DELAY, stop).await?;
             continue;
         }
-        let pause = choice.pause(&peer.id);
+        let pause = choice.retry_delay(&peer.id);
         if !pause.is_zero() {
-            rest(sink, meter, pause, stop).await?;
+            idle_for(sink, meter, pause, stop).await?;
             continue;
         }
         let src_epoch = sink.record_source(&peer.id).await?;
@@ -399,12 +403,12 @@ async fn follow_sources<S: Sink>(
                 reachability.reached();
                 continue;
             }
-            SubscriptionEnd::WholeImagesNeeded(error) => {
+            SubscriptionEnd::FullImagesNeeded(error) => {
                 info!(job = %args.job, peer = %peer.name, %error, "resubscribing to get full row images");
                 reachability.reached();
                 continue;
             }
-            SubscriptionEnd::SourceFailed(error) => error.judged(!sink.progress().is_fresh()),
+            SubscriptionEnd::SourceFailed(error) => error.classify(!sink.progress().is_fresh()),
         };
         if error.disposition() == Disposition::Fatal {
             return Err(error);
@@ -413,11 +417,11 @@ async fn follow_sources<S: Sink>(
         let reason = error
             .message()
             .map(|error| format!("the source on {} failed: {error}", peer.name));
-        meter.stuck(Some(peer.id.clone()), reason, Some(error.code()));
+        meter.set_stalled(Some(peer.id.clone()), reason, Some(error.code()));
         choice.failed(&peer, &error, sink.progress().seq != before);
         reachability.failed(&error);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;
-        reachability.relocate(&args.better_placed).await?;
+        reachability.relocate(&args.find_better_peer).await?;
     }
     Ok(())
 }
@@ -443,7 +447,7 @@ async fn follow<S: Sink>(
 }
 
 /// Waits for `pause`, while letting the sink do its idle work, such as keeping its connections alive.
-async fn rest<S: Sink>(sink: &mut S, meter: &SinkMeter, pause: Duration, stop: &CancellationToken) -> Result<(), FlowError> {
+async fn idle_for<S: Sink>(sink: &mut S, meter: &SinkMeter, pause: Duration, stop: &CancellationToken) -> Result<(), FlowError> {
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         () = tokio::time::sleep(pause) => {}

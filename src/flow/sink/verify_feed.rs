@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::ids::JobId;
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;
@@ -22,7 +22,7 @@ use crate::core::verify::report::VerifyReport;
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
     /// The source transactions that have been applied, or that contained no changes for the job.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
     /// True if no known transaction remains to be applied.
     pub is_caught_up: bool,
     /// The job has ended, so nothing more will be applied.
@@ -62,12 +62,12 @@ impl Default for VerifyFeed {
 
 impl VerifyFeed {
     /// Records the transactions that the target has when the sink starts.
-    pub fn begins_at(&self, executed: &GtidSet) {
+    pub fn set_start(&self, executed: &TransactionSet) {
         self.lock().applied.executed.clone_from(executed);
     }
 
     /// Adds these transactions to the applied set.
-    pub fn reached(&self, added: &GtidSet) {
+    pub fn add_applied(&self, added: &TransactionSet) {
         self.lock().applied.executed.union(added);
     }
 
@@ -85,7 +85,7 @@ impl VerifyFeed {
     /// Records the rows of a group that has been written.
     pub fn written(&self, group: &Group, tables: &GroupTables) {
         let state = &mut *self.lock();
-        state.changes.note(group, tables, state.started_at.elapsed());
+        state.changes.record(group, tables, state.started_at.elapsed());
     }
 
     /// Sets how many changed rows are compared per second. With 0, no rows are recorded.
@@ -100,7 +100,7 @@ impl VerifyFeed {
     }
 
     /// Updates the comparison results in the job's status.
-    pub fn tell(&self, change: impl FnOnce(&mut ContinuousReport)) {
+    pub fn update_report(&self, change: impl FnOnce(&mut ContinuousReport)) {
         change(self.lock().report.get_or_insert_default());
     }
 
@@ -159,7 +159,7 @@ impl VerifyFeeds {
     }
 
     /// Returns the feed of the job's sink; `None` if that sink is not running on this peer.
-    pub fn of(&self, job: &JobId) -> Option<VerifyFeed> {
+    pub fn get(&self, job: &JobId) -> Option<VerifyFeed> {
         let state = self.lock().get(job)?.upgrade()?;
         Some(VerifyFeed { state })
     }

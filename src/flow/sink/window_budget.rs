@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_share_what_there_is_and_give_it_back_when_they_end() {
+    fn streams_share_budget_and_release_on_drop() {
         let budget = WindowBudget::new(10);
         let (mut first, mut second) = (budget.share(), budget.share());
         assert_eq!((first.take(6), second.take(6), first.take(6)), (6, 4, 0));

@@ -1,18 +1,18 @@
 //! The heartbeat from which the sink measures its lag. It carries the result of the latest poll of the source server, and
 //! bypasses all queued items.
 //!
-//! Fed by `mysql::stages::source_watch` and the merge stage; feeds `flow::source::sender`.
+//! Fed by `mysql::stages::source_watch` and the interleave stage; feeds `flow::source::sender`.
 
 use tokio::sync::watch;
 
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::wire::json::Json;
 use crate::wire::message::SourceToSink;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceHeartbeat {
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
     /// The source server's clock, in microseconds since 1970.
     pub source_now_us: u64,
     /// Why the polled server might not be the job's current source; `None` if there is no reason to doubt it.
@@ -23,13 +23,13 @@ pub struct SourceHeartbeat {
 #[derive(Clone, Debug)]
 pub struct LatestHeartbeat {
     answers: watch::Receiver<SourceHeartbeat>,
-    prepared: watch::Receiver<GtidSet>,
+    prepared: watch::Receiver<TransactionSet>,
 }
 
 impl LatestHeartbeat {
     /// Creates heartbeats from the source's `answers`. Prepared XA transactions are excluded from the executed set. Their rows
     /// are not visible on the source yet, so they must not count as lag.
-    pub const fn new(answers: watch::Receiver<SourceHeartbeat>, prepared: watch::Receiver<GtidSet>) -> Self {
+    pub const fn new(answers: watch::Receiver<SourceHeartbeat>, prepared: watch::Receiver<TransactionSet>) -> Self {
         Self { answers, prepared }
     }
 

@@ -1,13 +1,13 @@
 //! The sender's queue: splits oversized items and collects items into batches.
 //!
-//! Fed by the merge stage through a byte channel, and drained by `flow::source::sender`.
+//! Fed by the interleave stage through a byte channel, and drained by `flow::source::sender`.
 
 use std::collections::VecDeque;
 
 use crate::core::job::spec::LinkSpec;
 use crate::core::job::status::ErrorReport;
 use crate::core::stream::item::Item;
-use crate::flow::byte_channel::{ByteReceiver, Charge, Weighed};
+use crate::flow::byte_channel::{BytePermit, ByteReceiver, SizedItem};
 use crate::flow::source::sender::Outgoing;
 use crate::flow::source::split::split;
 use crate::wire::batch::item_bytes;
@@ -36,7 +36,7 @@ pub(crate) enum Piece {
         bytes: usize,
         /// Keeps the item's bytes charged to the channel. For a split transaction, only the last part holds the charge, and the
         /// others have `None`.
-        charge: Option<Charge>,
+        charge: Option<BytePermit>,
     },
     /// A message about prepared XA transactions.
     Prepared(SourceToSink),
@@ -85,7 +85,7 @@ impl Inbox {
         self.pieces.front()
     }
 
-    fn take(&mut self, outgoing: Weighed<Outgoing>) {
+    fn take(&mut self, outgoing: SizedItem<Outgoing>) {
         let (outgoing, bytes, charge) = outgoing.into_parts();
         match outgoing {
             Outgoing::Item(Item::Txn(part)) if bytes > self.part_bytes && part.changes.len() > 1 => {
@@ -113,7 +113,7 @@ impl Inbox {
     }
 
     /// Takes items from the front, up to a total of `bytes_max`, or a single larger item.
-    pub(crate) fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<Charge>) {
+    pub(crate) fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<BytePermit>) {
         let (mut items, mut charges, mut total) = (Vec::new(), Vec::new(), 0);
         while let Some(Piece::Item { bytes, .. }) = self.front()
             && (items.is_empty() || total + bytes <= bytes_max)

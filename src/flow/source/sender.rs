@@ -1,6 +1,6 @@
 //! Batches items and sends them within the sink's credit and the link's rate limit.
 //!
-//! `merge_stage` supplies `Outgoing` values through a byte channel. The sender writes them to the link and reads the sink's
+//! `interleave_stage` supplies `Outgoing` values through a byte channel. The sender writes them to the link and reads the sink's
 //! replies. A batch is sent immediately when the link is idle; while it waits for credit or the rate limit, later items are added
 //! to it. Heartbeats bypass the queue, because a queued heartbeat would arrive with all earlier items applied and hide the
 //! backlog. While waiting, the sender sends an empty batch every second, so that the sink can distinguish a slow link from a dead
@@ -25,7 +25,7 @@ use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
 use crate::flow::source::heartbeat::LatestHeartbeat;
 use crate::flow::source::inbox::{Inbox, Piece};
-use crate::flow::source::sender_meter::{SendObstacle, SenderMeter};
+use crate::flow::source::sender_meter::{SenderMeter, WaitReason};
 use crate::flow::source::series::SenderSeries;
 use crate::transport::rate_limit::{RateLimit, SendPermit};
 use crate::transport::stream::{FrameReceiver, FrameSender};
@@ -36,7 +36,7 @@ use crate::wire::message::{Message, SinkToSource, SourceToSink};
 use crate::wire::pieces::frames;
 
 /// An empty batch is sent after this long without a frame. The sink declares the link dead after five times this interval.
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Under a rate limit, batches are kept small enough that this many can be sent per second. A larger batch would delay the
 /// heartbeats behind it.
@@ -121,7 +121,7 @@ pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowEr
         next_scope,
         resumption,
     } = args;
-    let wishes = SinkWishes {
+    let requests = SinkRequests {
         durable,
         copy_held,
         minimal,
@@ -141,17 +141,17 @@ pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowEr
         rates: rates.clone(),
         totals,
         meter,
-        series: SenderSeries::of(&task),
+        series: SenderSeries::new(&task),
     };
     tokio::select! {
         sent = sender.send_all(inbox) => sent,
-        failed = read_acks(&mut acks, &granted, &rates, &wishes) => failed.map(|never| match never {}),
+        failed = read_acks(&mut acks, &granted, &rates, &requests) => failed.map(|never| match never {}),
         () = stop.cancelled() => Ok(()),
     }
 }
 
 /// Publishes the sink's latest requests to the stages of the source task.
-struct SinkWishes {
+struct SinkRequests {
     durable: watch::Sender<Durable>,
     copy_held: watch::Sender<bool>,
     minimal: watch::Sender<MinimalTables>,
@@ -164,13 +164,13 @@ async fn read_acks(
     acks: &mut FrameReceiver,
     granted: &watch::Sender<u64>,
     rates: &[RateLimit],
-    wishes: &SinkWishes,
+    requests: &SinkRequests,
 ) -> Result<Infallible, FlowError> {
     loop {
         match acks.recv::<SinkToSource>().await? {
             SinkToSource::Credit { bytes } => granted.send_modify(|total| *total = total.saturating_add(bytes)),
             SinkToSource::Durable { executed, seq } => {
-                wishes.durable.send_replace(Durable { executed, seq });
+                requests.durable.send_replace(Durable { executed, seq });
             }
             SinkToSource::Rate { bytes_per_s } => {
                 if let Some(own) = rates.first() {
@@ -178,16 +178,16 @@ async fn read_acks(
                 }
             }
             SinkToSource::HoldCopy { is_held } => {
-                wishes.copy_held.send_replace(is_held);
+                requests.copy_held.send_replace(is_held);
             }
             SinkToSource::MinimalImages { tables } => {
-                wishes.minimal.send_replace(tables.into_iter().map(SchemaId).collect());
+                requests.minimal.send_replace(tables.into_iter().map(SchemaId).collect());
             }
             SinkToSource::Resume { resumption } => {
-                wishes.resumption.send_replace(Some(resumption.into_inner()));
+                requests.resumption.send_replace(Some(resumption.into_inner()));
             }
             SinkToSource::Scope { scope } => {
-                wishes.next_scope.send_replace(Some(Box::new(scope.into_inner())));
+                requests.next_scope.send_replace(Some(Box::new(scope.into_inner())));
             }
         }
     }
@@ -211,7 +211,7 @@ struct Sender {
 
 impl Sender {
     async fn send_all(&mut self, mut inbox: Inbox) -> Result<(), FlowError> {
-        while self.staying_alive(inbox.wait()).await? {
+        while self.with_keepalive(inbox.wait()).await? {
             match inbox.front() {
                 None => {}
                 Some(Piece::Item { .. }) => self.send_batch(&mut inbox).await?,
@@ -242,16 +242,16 @@ impl Sender {
     }
 
     async fn send_batch(&mut self, inbox: &mut Inbox) -> Result<(), FlowError> {
-        self.learn_window();
+        self.update_window();
         let meter = Arc::clone(&self.meter);
-        meter.timed(SendObstacle::Credit, self.wait_for_credit(1)).await?;
+        meter.timed(WaitReason::Credit, self.wait_for_credit(1)).await?;
         self.wait_for_more(inbox).await;
-        let permits = meter.timed(SendObstacle::Rate, self.wait_for_permits()).await?;
+        let permits = meter.timed(WaitReason::Rate, self.wait_for_permits()).await?;
         // The charges keep the items' bytes counted against the channel until the frame has been passed to the link.
         let (items, _charges) = inbox.collect(self.batch_bytes());
         let body = encode_batch(&items, self.link.compression, &mut self.encoder).map_err(too_large)?;
         let bytes = body.len() as u64;
-        meter.timed(SendObstacle::Credit, self.wait_for_credit(bytes)).await?;
+        meter.timed(WaitReason::Credit, self.wait_for_credit(bytes)).await?;
         for frame in frames(body) {
             self.send_frame(frame).await?;
         }
@@ -271,12 +271,12 @@ impl Sender {
 
     async fn send_frame(&mut self, frame: Frame) -> Result<(), FlowError> {
         self.rates.iter().for_each(|rate| rate.charge(frame.body.len() as u64));
-        Ok(self.meter.timed(SendObstacle::Link, self.frames.send_frame(frame)).await?)
+        Ok(self.meter.timed(WaitReason::Link, self.frames.send_frame(frame)).await?)
     }
 
     /// Updates the estimate of the window size from the unused credit. Unused credit never exceeds the window, and equals it when
     /// the link is idle.
-    fn learn_window(&mut self) {
+    fn update_window(&mut self) {
         let free = self.granted.borrow().saturating_sub(self.sent);
         self.window_bytes = self.window_bytes.max(free);
     }
@@ -299,7 +299,7 @@ impl Sender {
                 .is_ok()
         };
         // The wait cannot fail in practice, because the watch channel's sending half stays alive while this sender runs.
-        if self.staying_alive(room).await? {
+        if self.with_keepalive(room).await? {
             Ok(())
         } else {
             Err(FlowError::Ended {
@@ -323,10 +323,10 @@ impl Sender {
 
     async fn wait_for_permits(&mut self) -> Result<Vec<SendPermit>, FlowError> {
         let rates = self.rates.clone();
-        self.staying_alive(async move {
+        self.with_keepalive(async move {
             let mut permits = Vec::with_capacity(rates.len());
             for rate in &rates {
-                permits.push(rate.turn().await);
+                permits.push(rate.acquire().await);
             }
             permits
         })
@@ -344,14 +344,14 @@ impl Sender {
 
     /// Awaits `work` while forwarding heartbeats, and sends an empty batch for each second without a heartbeat. Heartbeats and
     /// empty batches need no credit.
-    async fn staying_alive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FlowError> {
+    async fn with_keepalive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FlowError> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 biased;
                 heartbeat = self.heartbeat.next() => self.send_frame(heartbeat.to_frame()).await?,
                 done = &mut work => return Ok(done),
-                () = tokio::time::sleep(ALIVE_EVERY) => {
+                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => {
                     let body = encode_batch(&[], self.link.compression, &mut self.encoder)?;
                     self.send_frame(Frame { kind: DATA, body }).await?;
                 }

@@ -10,7 +10,7 @@ use crate::core::job::status::SenderWaits;
 use crate::core::link::wait_clock::WaitClock;
 
 #[derive(Clone, Copy, Debug)]
-pub enum SendObstacle {
+pub enum WaitReason {
     /// The sink has not granted enough credit.
     Credit,
     Rate,
@@ -18,7 +18,7 @@ pub enum SendObstacle {
     Link,
 }
 
-/// One wait clock for each [`SendObstacle`], in declaration order.
+/// One wait clock for each [`WaitReason`], in declaration order.
 #[derive(Debug)]
 pub struct SenderMeter {
     started_at: Instant,
@@ -37,7 +37,7 @@ impl Default for SenderMeter {
 impl SenderMeter {
     /// Awaits `wait` and records how long it took. If the future is cancelled, the clock keeps running, which is harmless because
     /// the task is then ending.
-    pub async fn timed<T>(&self, obstacle: SendObstacle, wait: impl Future<Output = T>) -> T {
+    pub async fn timed<T>(&self, obstacle: WaitReason, wait: impl Future<Output = T>) -> T {
         let set = |is_waiting| self.lock()[obstacle as usize].set(self.started_at.elapsed(), is_waiting);
         set(true);
         let done = wait.await;
@@ -70,18 +70,18 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[tokio::test(start_paused = true)]
-    async fn each_wait_reaches_its_own_series_once() {
+    async fn each_wait_is_counted_in_its_metric() {
         let meter = SenderMeter::default();
         let (recorder, rendered) = Metrics::detached();
-        let mut series = metrics::with_local_recorder(&recorder, || SenderWaitSeries::of("t"));
+        let mut series = metrics::with_local_recorder(&recorder, || SenderWaitSeries::new("t"));
         for (obstacle, ms) in [
-            (SendObstacle::Credit, 600),
-            (SendObstacle::Rate, 2000),
-            (SendObstacle::Link, 3000),
-            (SendObstacle::Credit, 600),
+            (WaitReason::Credit, 600),
+            (WaitReason::Rate, 2000),
+            (WaitReason::Link, 3000),
+            (WaitReason::Credit, 600),
         ] {
             meter.timed(obstacle, tokio::time::sleep(Duration::from_millis(ms))).await;
-            series.follow(meter.read(77));
+            series.update(meter.read(77));
         }
         let text = rendered.render();
         for line in [

@@ -1,6 +1,6 @@
 //! The counters of a source task for `/metrics`.
 //!
-//! Each task obtains its counter handles once, and the pump, the merge stage and the sender increment them. Counters outlive the
+//! Each task obtains its counter handles once, and the pump, the interleave stage and the sender increment them. Counters outlive the
 //! task, so that rates survive a restart. The sink's counters are in `flow::sink::series`.
 
 use metrics::Counter;
@@ -20,11 +20,11 @@ pub struct ReaderSeries {
 }
 
 impl ReaderSeries {
-    pub fn of(task: &str) -> Self {
+    pub fn new(task: &str) -> Self {
         Self {
-            transactions: READER_TRANSACTIONS.of(task),
-            rows: READER_ROWS.of(task),
-            bytes: READER_BYTES.of(task),
+            transactions: READER_TRANSACTIONS.with_label(task),
+            rows: READER_ROWS.with_label(task),
+            bytes: READER_BYTES.with_label(task),
         }
     }
 
@@ -60,10 +60,10 @@ pub struct CopySeries {
 }
 
 impl CopySeries {
-    pub fn of(task: &str) -> Self {
+    pub fn new(task: &str) -> Self {
         Self {
-            chunks: COPY_CHUNKS.of(task),
-            rows: COPY_ROWS.of(task),
+            chunks: COPY_CHUNKS.with_label(task),
+            rows: COPY_ROWS.with_label(task),
         }
     }
 
@@ -80,11 +80,11 @@ pub struct SenderSeries {
 }
 
 impl SenderSeries {
-    pub fn of(task: &str) -> Self {
+    pub fn new(task: &str) -> Self {
         Self {
-            batches: SENDER_BATCHES.of(task),
-            bytes_raw: SENDER_RAW_BYTES.of(task),
-            bytes_wire: SENDER_BYTES.of(task),
+            batches: SENDER_BATCHES.with_label(task),
+            bytes_raw: SENDER_RAW_BYTES.with_label(task),
+            bytes_wire: SENDER_BYTES.with_label(task),
         }
     }
 
@@ -104,21 +104,21 @@ pub struct SenderWaitSeries {
 }
 
 impl SenderWaitSeries {
-    pub fn of(task: &str) -> Self {
+    pub fn new(task: &str) -> Self {
         Self {
-            queue: SENDER_QUEUE.of(task),
-            credit: SENDER_CREDIT_WAIT.of(task).into(),
-            rate: SENDER_RATE_WAIT.of(task).into(),
-            link: SENDER_LINK_WAIT.of(task).into(),
+            queue: SENDER_QUEUE.with_label(task),
+            credit: SENDER_CREDIT_WAIT.with_label(task).into(),
+            rate: SENDER_RATE_WAIT.with_label(task).into(),
+            link: SENDER_LINK_WAIT.with_label(task).into(),
         }
     }
 
     /// Adds the increase since the last call to the counters.
-    pub fn follow(&mut self, waits: SenderWaits) {
+    pub fn update(&mut self, waits: SenderWaits) {
         self.queue.set(waits.queue_bytes as f64);
-        self.credit.follow(waits.credit.total_ms);
-        self.rate.follow(waits.rate.total_ms);
-        self.link.follow(waits.link.total_ms);
+        self.credit.update(waits.credit.total_ms);
+        self.rate.update(waits.rate.total_ms);
+        self.link.update(waits.link.total_ms);
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[test]
-    fn each_stage_counts_what_it_did() {
+    fn each_stage_updates_its_counters() {
         let row = || Row(Bytes::from_static(b"row"));
         let table = SchemaId(0);
         let changes = vec![
@@ -155,9 +155,9 @@ mod tests {
         };
         let (recorder, rendered) = Metrics::detached();
         metrics::with_local_recorder(&recorder, || {
-            ReaderSeries::of("t").read(&events);
-            CopySeries::of("t").closed(&chunk);
-            SenderSeries::of("t").sent(100, 40);
+            ReaderSeries::new("t").read(&events);
+            CopySeries::new("t").closed(&chunk);
+            SenderSeries::new("t").sent(100, 40);
         });
         let text = rendered.render();
         for line in [

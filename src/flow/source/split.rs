@@ -43,7 +43,7 @@ pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 mod tests {
     use super::*;
     use crate::core::row::change::Row;
-    use crate::core::stream::gtid_set::Gtid;
+    use crate::core::stream::gtid_set::TransactionId;
     use crate::core::table::schema::SchemaId;
 
     fn txn(rows: usize, bytes: usize) -> TxnPart {
@@ -51,12 +51,12 @@ mod tests {
             table: SchemaId(0),
             after: Row(vec![0; bytes].into()),
         };
-        let gtid = Gtid::parse("01010101-0101-0101-0101-010101010101:1").unwrap();
+        let gtid = TransactionId::parse("01010101-0101-0101-0101-010101010101:1").unwrap();
         TxnPart::whole(gtid, vec![insert; rows])
     }
 
     #[test]
-    fn parts_keep_all_changes_in_order_and_only_the_ends_are_marked() {
+    fn split_keeps_order_and_marks_ends() {
         let whole = txn(10, 84);
         let parts = split(whole.clone(), 250);
         assert_eq!(
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_in_the_middle_stays_in_the_middle() {
+    fn split_middle_part_has_no_end_marks() {
         let middle = TxnPart {
             is_first: false,
             is_last: false,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_and_what_cannot_be_cut_stays_whole() {
+    fn small_or_indivisible_part_is_not_split() {
         assert_eq!(split(txn(2, 10), 1000).len(), 1);
         assert_eq!(split(txn(1, 10_000), 1000).len(), 1);
         assert_eq!(split(txn(0, 0), 0).len(), 1);

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use crate::kafka::client::error::ClientError;
 
 /// Timeout for a call including its retries, long enough for three requests.
-pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for cleanup (an estimate). It can be short, because the broker eventually cleans up by itself.
-pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Initial retry delay: roughly the time that a broker needs to complete the previous transaction.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(10);
 

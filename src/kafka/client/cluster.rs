@@ -19,16 +19,16 @@ use krafka::{CloseOptions, Kafka, KrafkaError};
 use tokio::time::sleep;
 
 use crate::core::kafka::hanging::{HangingTransaction, LastTransaction};
-use crate::kafka::client::call::{CALL_TIME_MAX, CLOSE_TIME_MAX, RETRY_DELAY, call, with_topic};
+use crate::kafka::client::call::{CALL_TIMEOUT, CLOSE_TIMEOUT, RETRY_DELAY, call, with_topic};
 use crate::kafka::client::error::ClientError;
 use crate::kafka::client::producer::{KafkaProducer, ProducerSettings};
 
-/// Timeout for one connection, including TLS and login. It leaves time to try a second broker within `CONNECT_TIME_MAX`.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
+/// Timeout for one connection, including TLS and login. It leaves time to try a second broker within `CONNECT_TIMEOUT`.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for connecting to a cluster, kept short because an operator may be waiting (an estimate).
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one request. By default a cluster replaces an unresponsive broker after 9 s, so the retry finds the new leader.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The bit for the Read operation in a topic's authorized operations (KIP-430).
 const READ_OPERATION: i32 = 1 << 3;
 /// The bit for the Write operation.
@@ -112,9 +112,9 @@ pub struct KafkaClient {
 impl KafkaClient {
     pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
         let action = format!("connect to `{}`", settings.brokers.join(","));
-        call(&action, CONNECT_TIME_MAX, async {
+        call(&action, CONNECT_TIMEOUT, async {
             let kafka = settings.connect().await?;
-            let admin = kafka.admin().default_api_timeout(CALL_TIME_MAX).retry_backoff(RETRY_DELAY);
+            let admin = kafka.admin().default_api_timeout(CALL_TIMEOUT).retry_backoff(RETRY_DELAY);
             let cluster = admin.describe_cluster(Default::default()).await?;
             Ok(Self {
                 settings,
@@ -138,7 +138,7 @@ impl KafkaClient {
 
     /// Describes the topics that exist, and ignores the others without creating them.
     pub async fn describe_topics(&self, names: &[String]) -> Result<BTreeMap<String, TopicFacts>, ClientError> {
-        call("describe topics", CALL_TIME_MAX, async {
+        call("describe topics", CALL_TIMEOUT, async {
             let topics = self.existing_topics(names).await?;
             let resources: Vec<_> = topics.keys().map(ConfigResource::topic).collect();
             let mut facts = BTreeMap::new();
@@ -155,7 +155,7 @@ impl KafkaClient {
     /// Creates the topics that are missing, and waits until their leaders respond. With `validate_only`, only checks that they
     /// could be created.
     pub async fn create_topics(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
-        call("create topics", CALL_TIME_MAX, async {
+        call("create topics", CALL_TIMEOUT, async {
             let topics = specs.iter().map(NewTopicSpec::to_request).collect::<Result<Vec<_>, _>>()?;
             let options = CreateTopicsOptions::default().validate_only(validate_only);
             ignoring_code(
@@ -173,7 +173,7 @@ impl KafkaClient {
 
     /// Waits until every partition of these topics has a responsive leader. Topics that do not exist are ignored.
     pub async fn await_leaders(&self, topics: &[String]) -> Result<(), ClientError> {
-        call("find a leader for each partition of the job", CALL_TIME_MAX, async {
+        call("find a leader for each partition of the job", CALL_TIMEOUT, async {
             while self.count_served(topics).await?.is_none() {
                 sleep(RETRY_DELAY).await;
             }
@@ -193,10 +193,10 @@ impl KafkaClient {
             .enable_auto_commit(false)
             .max_poll_records(-1)
             .metrics_push(false);
-        let consumer = call(&action, CALL_TIME_MAX, builder.build()).await?;
-        let values = call(&action, CALL_TIME_MAX, self.read_values(&consumer, topic, end)).await;
+        let consumer = call(&action, CALL_TIMEOUT, builder.build()).await?;
+        let values = call(&action, CALL_TIMEOUT, self.read_values(&consumer, topic, end)).await;
         // Errors can be ignored, because the broker evicts fetch sessions that were not closed.
-        let _ = consumer.close_with(CloseOptions::new().timeout(CLOSE_TIME_MAX)).await;
+        let _ = consumer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
         values
     }
 
@@ -204,7 +204,7 @@ impl KafkaClient {
     pub async fn producer(&self, settings: ProducerSettings) -> Result<KafkaProducer, ClientError> {
         let action = format!("take over the transactional id `{}`", settings.transactional_id);
         // Give each producer its own connections, so that it never queues behind unanswered requests of the previous producer.
-        call(&action, CALL_TIME_MAX, async {
+        call(&action, CALL_TIMEOUT, async {
             KafkaProducer::start(self.settings.connect().await?, settings).await
         })
         .await
@@ -216,7 +216,7 @@ impl KafkaClient {
     pub async fn last_transaction(&self, transactional_id: &str) -> Result<Option<LastTransaction>, ClientError> {
         let action = "describe the last transaction";
         let asking = self.admin.describe_transactions([transactional_id], Default::default());
-        let answers = call(action, CALL_TIME_MAX, asking).await?;
+        let answers = call(action, CALL_TIMEOUT, asking).await?;
         let last = match answers.into_values().next() {
             Some(Ok(last)) => last,
             None
@@ -241,7 +241,7 @@ impl KafkaClient {
         topics: &[String],
         producer: &KafkaProducer,
     ) -> Result<Vec<HangingTransaction>, ClientError> {
-        call("look for hanging transactions", CALL_TIME_MAX, async {
+        call("look for hanging transactions", CALL_TIMEOUT, async {
             producer
                 .left_open_in(partitions_of(&self.existing_topics(topics).await?))
                 .await
@@ -339,8 +339,8 @@ impl ClientSettings {
         Kafka::builder(self.brokers.join(","))
             .client_id("peer")
             .security(security)
-            .connect_timeout(HANDSHAKE_TIME_MAX)
-            .request_timeout(REQUEST_TIME_MAX)
+            .connect_timeout(HANDSHAKE_TIMEOUT)
+            .request_timeout(REQUEST_TIMEOUT)
             .allow_auto_create_topics(false)
             // Disable the library's task that closes idle connections, because it would outlive the client. Brokers close idle
             // connections anyway.

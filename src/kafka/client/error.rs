@@ -135,20 +135,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_batch_is_sorted_by_its_code_and_not_by_its_topic() {
+    fn batch_error_is_classified_by_code() {
         let error = KrafkaError::transaction_abortable("produce to ProducerFenced-0 failed with MessageTooLarge");
         assert!(matches!(ClientError::new("write", &error), ClientError::Refused(_)));
     }
 
     #[test]
-    fn a_message_of_the_broker_is_redacted_and_its_code_is_not() {
+    fn broker_message_is_redacted_but_not_code() {
         let error = ClientError::new("write", &KrafkaError::broker(ErrorCode::InvalidRecord, "bad key 7654321"));
         assert_eq!(error.to_string(), "cannot write: broker error InvalidRecord: [redacted]");
         assert!(error.message().reveal().contains("7654321"));
     }
 
     #[test]
-    fn a_commit_without_an_answer_is_uncertain() {
+    fn unanswered_commit_is_uncertain() {
         let error = ClientError::in_transaction("commit", &KrafkaError::timeout("EndTxn"));
         assert!(matches!(error, ClientError::Uncertain(_)), "{error:?}");
     }

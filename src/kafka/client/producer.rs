@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::core::backoff::Backoff;
 use crate::core::kafka::hanging::HangingTransaction;
-use crate::kafka::client::call::{CALL_TIME_MAX, CLOSE_TIME_MAX, RETRY_DELAY, with_topic, within};
+use crate::kafka::client::call::{CALL_TIMEOUT, CLOSE_TIMEOUT, RETRY_DELAY, with_topic, within};
 use crate::kafka::client::error::ClientError;
 
 /// `send` blocks when this many bytes of records are unacknowledged. This allows one full batch for each of 16 partitions.
@@ -30,10 +30,10 @@ const BUFFER_BYTES_MAX: usize = 4 * BUFFER_BYTES;
 /// Maximum batch size in bytes, equal to Kafka's default limit. Batches should be large, because each partition has only one
 /// batch in flight.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Initial delay between polls of a partition for a transaction marker. It doubles up to `MARKER_PAUSE_MAX`.
-const MARKER_PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Initial delay between polls of a partition for a transaction marker. It doubles up to `MARKER_DELAY_MAX`.
+const MARKER_DELAY_MIN: Duration = Duration::from_millis(1);
 /// Maximum delay between polls for a transaction marker (an estimate).
-const MARKER_PAUSE_MAX: Duration = Duration::from_millis(100);
+const MARKER_DELAY_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
@@ -103,7 +103,7 @@ impl KafkaProducer {
             self.track_partition(topic, *partition)?;
             request = request.add_partition(&**topic, partition.cast_signed());
         }
-        let outcome = within(CALL_TIME_MAX, self.send_to_coordinator(&request)).await;
+        let outcome = within(CALL_TIMEOUT, self.send_to_coordinator(&request)).await;
         self.failure.record("add partitions to a transaction", outcome)
     }
 
@@ -139,8 +139,8 @@ impl KafkaProducer {
             .batch_size(batch_bytes - batch_bytes / 16)
             .buffer_memory(settings.largest_record_bytes() + BATCH_BYTES_MAX)
             .transaction_timeout(settings.transaction_timeout)
-            .delivery_timeout(CALL_TIME_MAX)
-            .max_block(CALL_TIME_MAX)
+            .delivery_timeout(CALL_TIMEOUT)
+            .max_block(CALL_TIMEOUT)
             .retry_backoff(RETRY_DELAY)
             .metrics_push(false)
             .interceptor(Arc::clone(&failure))
@@ -148,7 +148,7 @@ impl KafkaProducer {
             .await?;
         Ok(Self {
             producer: Arc::new(producer),
-            admin: kafka.admin().default_api_timeout(CALL_TIME_MAX).retry_backoff(RETRY_DELAY),
+            admin: kafka.admin().default_api_timeout(CALL_TIMEOUT).retry_backoff(RETRY_DELAY),
             kafka,
             partitions: BTreeSet::new(),
             failure,
@@ -208,11 +208,11 @@ impl KafkaProducer {
             return Ok(());
         }
         self.failure
-            .record(action, within(CALL_TIME_MAX, self.producer.flush()).await)?;
+            .record(action, within(CALL_TIMEOUT, self.producer.flush()).await)?;
         // Save the producer's id and epoch first, because ending a transaction may change them.
         let (id, epoch) = (self.producer.producer_id(), self.producer.producer_epoch());
-        self.failure.record(action, within(CALL_TIME_MAX, decision).await)?;
-        let outcome = within(CALL_TIME_MAX, self.await_markers(id, epoch)).await;
+        self.failure.record(action, within(CALL_TIMEOUT, decision).await)?;
+        let outcome = within(CALL_TIMEOUT, self.await_markers(id, epoch)).await;
         self.failure
             .record("find the transaction's marker in all its partitions", outcome)
     }
@@ -221,14 +221,14 @@ impl KafkaProducer {
     /// commit or abort this transaction's records.
     async fn await_markers(&mut self, id: i64, epoch: i16) -> krafka::Result<()> {
         let place = |(partition, topic): &(u32, Arc<str>)| TopicPartition::new(&**topic, partition.cast_signed());
-        let mut pause = MARKER_PAUSE_MIN;
+        let mut pause = MARKER_DELAY_MIN;
         while !self
             .open_transactions(self.partitions.iter().map(place).collect(), id, epoch)
             .await?
             .is_empty()
         {
             sleep(pause).await;
-            pause = Backoff::doubling(MARKER_PAUSE_MIN, MARKER_PAUSE_MAX).after(pause);
+            pause = Backoff::doubling(MARKER_DELAY_MIN, MARKER_DELAY_MAX).after(pause);
         }
         self.partitions.clear();
         Ok(())
@@ -267,7 +267,7 @@ impl Drop for KafkaProducer {
     fn drop(&mut self) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let producer = Arc::clone(&self.producer);
-            runtime.spawn(async move { producer.close_with(CloseOptions::new().timeout(CLOSE_TIME_MAX)).await });
+            runtime.spawn(async move { producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await });
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 /// The privileges that are copied. None of them extends beyond a schema.
-const CARRIED: [&str; 18] = [
+const COPIED_PRIVILEGES: [&str; 18] = [
     "SELECT",
     "INSERT",
     "UPDATE",
@@ -51,7 +51,7 @@ pub(super) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerO
 }
 
 /// Returns the accounts that the query `holders` selects, plus every account that has been granted one of them as a role.
-async fn holding(session: &mut Session, holders: &str) -> Result<Vec<ServerObject>, Error> {
+async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<ServerObject>, Error> {
     let held = session.flavor().held_roles();
     list(
         session,
@@ -76,13 +76,13 @@ pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject
     if session.flavor().has_dynamic_privileges() {
         holders += " UNION SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN'";
     }
-    holding(session, &holders).await
+    grantees(session, &holders).await
 }
 
 pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     match session.flavor().has_dynamic_privileges() {
         true => {
-            holding(
+            grantees(
                 session,
                 "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
             )
@@ -94,7 +94,11 @@ pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObje
 
 /// Returns the accounts that have any of the privileges in `columns`, according to `mysql.user` or `mysql.db`. Also returns the
 /// accounts that have privileges on individual objects in `schemas`.
-pub(super) async fn with_rights(session: &mut Session, schemas: &[String], columns: &str) -> Result<Vec<ServerObject>, Error> {
+pub(super) async fn with_privileges(
+    session: &mut Session,
+    schemas: &[String],
+    columns: &str,
+) -> Result<Vec<ServerObject>, Error> {
     let patterns: String = schemas
         .iter()
         .flat_map(|schema| [quote::text(schema), " LIKE db OR ".to_owned()])
@@ -104,7 +108,7 @@ pub(super) async fn with_rights(session: &mut Session, schemas: &[String], colum
         "SELECT user, host FROM mysql.user WHERE 'Y' IN ({columns}) UNION SELECT user, host FROM mysql.db WHERE ({patterns}FALSE) AND 'Y' IN ({columns}) \
          UNION SELECT user, host FROM mysql.tables_priv WHERE db IN ({schemas}) UNION SELECT user, host FROM mysql.procs_priv WHERE db IN ({schemas})"
     );
-    holding(session, &holders).await
+    grantees(session, &holders).await
 }
 
 pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
@@ -182,7 +186,7 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
             .await?
         {
             let (schema, object) = (schema.to_owned(), kind.zip(object));
-            grants.extend(CARRIED.contains(&privilege.as_str()).then_some(SchemaGrant {
+            grants.extend(COPIED_PRIVILEGES.contains(&privilege.as_str()).then_some(SchemaGrant {
                 schema,
                 object,
                 column,
@@ -257,7 +261,7 @@ fn attributes(account: &AccountDefinition) -> String {
 
 /// Returns the `GRANT` statement for a grant; `None` if that kind of grant is not copied.
 fn grant_statement(grant: &SchemaGrant, account: &str) -> Option<String> {
-    let privilege = CARRIED.iter().find(|known| **known == grant.privilege)?;
+    let privilege = COPIED_PRIVILEGES.iter().find(|known| **known == grant.privilege)?;
     let column = grant
         .column
         .as_ref()

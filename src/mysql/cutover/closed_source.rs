@@ -8,14 +8,14 @@ use tokio::time::{sleep, timeout};
 use crate::core::cutover::state::{Cutover, SourceBreach};
 use crate::core::job::spec::address;
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::scope::wanted::Wanted;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::scope::wanted::TableSelector;
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::TableName;
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema;
-use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
 use crate::mysql::source::binlog::marks::Mark;
 use crate::mysql::source::binlog::marks::TransactionHead;
@@ -25,14 +25,14 @@ use crate::mysql::source::binlog::table_map::table_of;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the binlog dump, which sends a heartbeat every second.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until a source server accepts application writes again, for example after a restart or a failover.
 pub(crate) async fn reopened(spec: &JobSpec, cutover: &Cutover) -> SourceBreach {
     loop {
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         if let Ok(Some(server)) = writable_server(spec, cutover).await {
             let text = format!("The old source {server} accepts writes from applications again.");
             return SourceBreach { is_write: false, text };
@@ -58,7 +58,7 @@ async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<Str
 /// The server cannot be read. The call can be retried.
 pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mut ReaderOptions) -> Result<SourceBreach, Error> {
     credentials::permit(spec, Task::Source)?;
-    let (server, wanted) = (spec.source.endpoint.at(&cutover.source), spec.scope().wanted());
+    let (server, wanted) = (spec.source.endpoint.at(&cutover.source), spec.scope().selector());
     let mut session = session::connect(&server).await?;
     let flavor = session.flavor();
     reader
@@ -72,18 +72,18 @@ pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mu
     };
     loop {
         let (mark, event) = match timeout(SILENCE_MAX, dump.next()).await.map_err(|_| lost())?? {
-            Delivered::Event(event) => (marks.read(&event).map_err(|_| lost())?, event),
-            Delivered::Inner(event, _) => (Mark::None, event),
-            Delivered::End => return Err(lost()),
+            FeedItem::Event(event) => (marks.read(&event).map_err(|_| lost())?, event),
+            FeedItem::Inner(event, _) => (Mark::None, event),
+            FeedItem::End => return Err(lost()),
         };
         if let Mark::Begin(head) = mark {
             open = Some(WatchedTransaction::new(*head));
         }
         match (event.header().event_type_raw(), &mut open) {
-            (kind::TABLE_MAP, Some(open)) => open.note_table(table_of(event.data()), spec, &wanted),
+            (kind::TABLE_MAP, Some(open)) => open.record_table(table_of(event.data()), spec, &wanted),
             (last @ (kind::XID | kind::XA_PREPARE | kind::QUERY), _) => {
-                let ended = open.take_if(|open| last != kind::QUERY || !open.note_statement(event.data(), &wanted));
-                if let Some(breach) = ended.and_then(|ended| ended.verdict(&mut reader.from, marks.place())) {
+                let ended = open.take_if(|open| last != kind::QUERY || !open.record_statement(event.data(), &wanted));
+                if let Some(breach) = ended.and_then(|ended| ended.verdict(&mut reader.from, marks.position())) {
                     return Ok(breach);
                 }
             }
@@ -93,7 +93,7 @@ pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mu
 }
 
 struct WatchedTransaction {
-    gtid: Gtid,
+    gtid: TransactionId,
     is_in_body: bool,
     /// The name of the first replicated table or schema that the transaction wrote to.
     written: Option<String>,
@@ -110,7 +110,7 @@ impl WatchedTransaction {
         }
     }
 
-    fn note_table(&mut self, table: Option<TableName>, spec: &JobSpec, wanted: &Wanted) {
+    fn record_table(&mut self, table: Option<TableName>, spec: &JobSpec, wanted: &TableSelector) {
         match table {
             Some(table) if table.schema == spec.sink.meta_schema() => self.has_mark |= meta_schema::is_own_table(&table.table),
             Some(table) if self.written.is_none() && wanted.choice(&table).is_some() => self.written = Some(table.to_string()),
@@ -119,7 +119,7 @@ impl WatchedTransaction {
     }
 
     /// Returns whether the transaction continues after this statement.
-    fn note_statement(&mut self, body: &[u8], wanted: &Wanted) -> bool {
+    fn record_statement(&mut self, body: &[u8], wanted: &TableSelector) -> bool {
         let Ok(query) = Query::read(body) else { return false };
         match Verb::of(query.text) {
             Verb::Commit | Verb::Rollback => return false,
@@ -130,7 +130,7 @@ impl WatchedTransaction {
         self.is_in_body
     }
 
-    fn verdict(mut self, read: &mut GtidSet, end: &BinlogPosition) -> Option<SourceBreach> {
+    fn verdict(mut self, read: &mut TransactionSet, end: &BinlogPosition) -> Option<SourceBreach> {
         self.gtid.end_at(end);
         read.add(&self.gtid);
         let written = self.written.filter(|_| !self.has_mark)?;

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::core::cutover::decision::{DecisionRow, ServerChange, ServerUnderSwitch, WriteAccess, WriteMode};
-use crate::core::cutover::server_order::CutoverTerms;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
+use crate::core::cutover::server_order::CutoverParams;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -20,15 +20,15 @@ const COLUMNS: &str = "id VARCHAR(160) CHARACTER SET ascii NOT NULL PRIMARY KEY,
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
 /// Maximum wait for application sessions to end after `offline_mode` is set.
-const DISCONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server's state, together with the switch's decision row on that server. Both are protected by a lock that is held until the
 /// session ends.
 pub(super) struct LockedDecision<'a> {
     session: &'a mut Session,
-    terms: &'a CutoverTerms,
+    terms: &'a CutoverParams,
     table: String,
-    server: ServerUnderSwitch,
+    server: CutoverServer,
 }
 
 /// Converts server variables to a `WriteAccess`. `sum` is `read_only + super_read_only`.
@@ -43,7 +43,7 @@ fn access_of(sum: u8, is_offline: bool) -> WriteAccess {
 
 impl<'a> LockedDecision<'a> {
     /// Takes the lock and reads the row. Creates the table if it is missing.
-    pub(super) async fn lock(session: &'a mut Session, meta: &Meta, terms: &'a CutoverTerms) -> Result<Self, Error> {
+    pub(super) async fn lock(session: &'a mut Session, meta: &Meta, terms: &'a CutoverParams) -> Result<Self, Error> {
         if session.first::<Option<bool>>("SELECT GET_LOCK('peer-cutover', 2)").await? != Some(Some(true)) {
             return Err(Error::Lost {
                 address: session.address().to_owned(),
@@ -54,7 +54,7 @@ impl<'a> LockedDecision<'a> {
         let sql = format!("SELECT @@GLOBAL.read_only + {super_read_only}, {offline}");
         let (sum, is_offline) = session.first(sql).await?.unwrap_or_default();
         let (access, row, rival) = (access_of(sum, is_offline), DecisionRow::default(), None);
-        let (table, server) = (meta.table("cutover"), ServerUnderSwitch { access, row, rival });
+        let (table, server) = (meta.table("cutover"), CutoverServer { access, row, rival });
         let mut locked = Self {
             session,
             terms,
@@ -122,8 +122,8 @@ impl<'a> LockedDecision<'a> {
 
     /// Blocks writes on the source as the switch requires, and returns the decision if one is already recorded. Fails if the
     /// server was made read-only by something other than this switch.
-    pub(super) async fn hold(mut self) -> Result<Option<bool>, Error> {
-        self.apply_unlogged(self.server.hold(self.terms)).await?;
+    pub(super) async fn block_writes(mut self) -> Result<Option<bool>, Error> {
+        self.apply_unlogged(self.server.block_writes(self.terms)).await?;
         if self.terms.holds_writes && self.server.decision().is_none() && self.server.row.before.is_none() {
             return Err(Error::Unsuitable {
                 object: self.session.address().to_owned(),
@@ -140,7 +140,7 @@ impl<'a> LockedDecision<'a> {
 
     /// Records the decision and returns it. `drained` is the set of transactions that the target has applied; `None` requests
     /// an abort.
-    pub(super) async fn decide(mut self, drained: Option<&GtidSet>) -> Result<Option<bool>, Error> {
+    pub(super) async fn decide(mut self, drained: Option<&TransactionSet>) -> Result<Option<bool>, Error> {
         let is_drained = match drained {
             Some(drained) if self.terms.holds_writes => {
                 let form = self.session.flavor().form_of(drained);
@@ -163,7 +163,7 @@ impl<'a> LockedDecision<'a> {
                 // failback job, so the position is not needed.
                 PositionForm::File => positions::executed_in_every_form(self.session)
                     .await?
-                    .of_form(PositionForm::File),
+                    .filter_form(PositionForm::File),
                 form => positions::executed(self.session, form).await?,
             };
             let start = quote::text(&start.to_string());
@@ -274,7 +274,7 @@ impl<'a> LockedDecision<'a> {
     /// Waits for `offline_mode` to disconnect the applications. A session inside a routine with a privileged definer runs as that
     /// definer and is not disconnected, so the variable is set repeatedly until that session has left the routine.
     async fn await_disconnects(&mut self) -> Result<(), Error> {
-        let deadline = Instant::now() + DISCONNECT_TIME_MAX;
+        let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         loop {
             let sql = "SELECT COUNT(*) FROM performance_schema.events_statements_current WHERE NESTING_EVENT_LEVEL > 0 AND END_EVENT_ID IS NULL";
             let in_routines = self.session.first::<u64>(sql).await?;
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cutover_table_has_the_golden_definition() {
+    fn cutover_table_matches_golden_file() {
         let golden = include_str!("../../../tests/golden/v1/peer_meta.sql");
         assert!(golden.contains(&format!("`cutover` ({COLUMNS}) ENGINE=InnoDB;")));
     }

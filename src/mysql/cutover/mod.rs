@@ -5,7 +5,7 @@ pub(crate) mod closed_source;
 mod decision;
 mod survey;
 
-use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
+use crate::core::cutover::server_order::{ServerCommand, ServerReply};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::stream::gtid_set::PositionForm;
@@ -14,7 +14,7 @@ use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::ownership::meta::of_job;
+use crate::mysql::sink::ownership::meta::job_condition;
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::counters;
 use crate::mysql::source::binlog::positions;
@@ -34,7 +34,7 @@ const SETTINGS: [&str; 4] = [
 ///
 /// # Errors
 /// The server is unreachable or rejects a statement. The command may then be partly executed, and must be repeated.
-pub(crate) async fn carry_out(database: &DatabaseSpec, meta_schema: &str, order: &ServerOrder) -> Result<ServerAnswer, Error> {
+pub(crate) async fn run_command(database: &DatabaseSpec, meta_schema: &str, order: &ServerCommand) -> Result<ServerReply, Error> {
     let mut session = Session::connect(database).await?;
     credentials::permit_schemas(database, order.schemas())?;
     if order.is_unconfined() && !session.allowed_schemas().is_unlimited() {
@@ -44,19 +44,19 @@ pub(crate) async fn carry_out(database: &DatabaseSpec, meta_schema: &str, order:
     session
         .execute(format!("SET NAMES utf8mb4; {}", flavor.session_settings(&SETTINGS)))
         .await?;
-    let mut answer = ServerAnswer {
+    let mut answer = ServerReply {
         server_uuid: session.server_uuid().to_owned(),
         address: (database.host.clone(), database.port),
-        ..ServerAnswer::default()
+        ..ServerReply::default()
     };
     let marked = execute(&mut session, &Meta::new(meta_schema), order, &mut answer).await?;
     let sql = format!("SELECT NOT @@GLOBAL.read_only, {}", flavor.global_or_off("offline_mode"));
     (answer.is_writable, answer.is_offline) = session.first(sql).await?.unwrap_or_default();
     let all = positions::executed_in_every_form(&mut session).await?;
-    answer.log_end = all.of_form(PositionForm::File);
+    answer.log_end = all.filter_form(PositionForm::File);
     answer.executed = match marked {
         Some(marked) => parse_set(&session, &marked)?,
-        None => all.of_form(positions::preferred_form(&mut session).await?),
+        None => all.filter_form(positions::preferred_form(&mut session).await?),
     };
     session.close().await;
     Ok(answer)
@@ -66,44 +66,48 @@ pub(crate) async fn carry_out(database: &DatabaseSpec, meta_schema: &str, order:
 async fn execute(
     session: &mut Session,
     meta: &Meta,
-    order: &ServerOrder,
-    answer: &mut ServerAnswer,
+    order: &ServerCommand,
+    answer: &mut ServerReply,
 ) -> Result<Option<String>, Error> {
     match order {
-        ServerOrder::Inspect => {}
-        ServerOrder::Survey(schemas) => answer.survey = survey::survey(session, schemas).await?,
-        ServerOrder::ReadCounters(schemas) => answer.counters = survey::counters(session, schemas).await?,
-        ServerOrder::FindWriters(schemas) => answer.has_writers = survey::has_writers(session, schemas).await?,
-        ServerOrder::RaiseCounters(wanted) => {
+        ServerCommand::Inspect => {}
+        ServerCommand::Survey(schemas) => answer.survey = survey::survey(session, schemas).await?,
+        ServerCommand::ReadCounters(schemas) => answer.counters = survey::counters(session, schemas).await?,
+        ServerCommand::FindWriters(schemas) => answer.has_writers = survey::has_writers(session, schemas).await?,
+        ServerCommand::RaiseCounters(wanted) => {
             for (table, next) in wanted {
                 counters::raise_once(session, table, *next).await?;
             }
         }
-        ServerOrder::Show(object) => answer.definition = Some(stored_programs::show(session, object).await?),
-        ServerOrder::ShowAccount(account, schemas) => {
+        ServerCommand::Show(object) => answer.definition = Some(stored_programs::show(session, object).await?),
+        ServerCommand::ShowAccount(account, schemas) => {
             answer.account = Some(Box::new(accounts::show(session, account, schemas).await?))
         }
-        ServerOrder::Create(definition) => stored_programs::create(session, definition).await?,
-        ServerOrder::CreateAccount(account) => accounts::create(session, account).await?,
-        ServerOrder::TryTrigger(definition) => {
+        ServerCommand::Create(definition) => stored_programs::create(session, definition).await?,
+        ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
+        ServerCommand::TryTrigger(definition) => {
             stored_programs::try_trigger(session, &trial_schema(meta.schema()), definition).await?
         }
-        ServerOrder::Prepare(terms) => drop(LockedDecision::lock(session, meta, terms).await?),
-        ServerOrder::Hold(terms) => answer.is_committed = LockedDecision::lock(session, meta, terms).await?.hold().await?,
-        ServerOrder::Commit(terms, drained) => {
+        ServerCommand::Prepare(terms) => drop(LockedDecision::lock(session, meta, terms).await?),
+        ServerCommand::Hold(terms) => {
+            answer.is_committed = LockedDecision::lock(session, meta, terms).await?.block_writes().await?
+        }
+        ServerCommand::Commit(terms, drained) => {
             answer.is_committed = LockedDecision::lock(session, meta, terms)
                 .await?
                 .decide(Some(drained))
                 .await?
         }
-        ServerOrder::Abort(terms) => answer.is_committed = LockedDecision::lock(session, meta, terms).await?.decide(None).await?,
-        ServerOrder::Retire(job, instance) => store::retire(session, meta.schema(), job, instance).await?,
-        ServerOrder::ReadProgress(job) => {
-            let sql = format!("SELECT gtid_set FROM {} WHERE {}", meta.table("progress"), of_job(job));
+        ServerCommand::Abort(terms) => {
+            answer.is_committed = LockedDecision::lock(session, meta, terms).await?.decide(None).await?
+        }
+        ServerCommand::Retire(job, instance) => store::retire(session, meta.schema(), job, instance).await?,
+        ServerCommand::ReadProgress(job) => {
+            let sql = format!("SELECT gtid_set FROM {} WHERE {}", meta.table("progress"), job_condition(job));
             return Ok(Some(session.first(sql).await?.unwrap_or_default()));
         }
-        ServerOrder::MarkStart(terms) => return LockedDecision::lock(session, meta, terms).await?.mark_start().await,
-        ServerOrder::Open(terms) => LockedDecision::lock(session, meta, terms).await?.open().await?,
+        ServerCommand::MarkStart(terms) => return LockedDecision::lock(session, meta, terms).await?.mark_start().await,
+        ServerCommand::Open(terms) => LockedDecision::lock(session, meta, terms).await?.open().await?,
     }
     Ok(None)
 }

@@ -2,7 +2,7 @@
 //! despite `read_only`.
 
 use crate::core::cutover::definers::{StoredProgram, unfenced};
-use crate::core::cutover::server_order::{ObjectKind, ServerObject, Survey};
+use crate::core::cutover::server_order::{Inventory, ObjectKind, ServerObject};
 use crate::core::table::schema::TableName;
 use crate::mysql::cutover::accounts::{self, text_list};
 use crate::mysql::error::Error;
@@ -14,7 +14,7 @@ use crate::mysql::stored_programs::{self, ListedProgram};
 const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
 
 /// Surveys a server for the given schemas. Triggers are listed in firing order.
-pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<Survey, Error> {
+pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<Inventory, Error> {
     let grants = Grants::read(session).await?;
     let sees_programs = schemas
         .iter()
@@ -25,7 +25,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
         .all(|schema| grants.has("SELECT", schema))
         && ["EVENT", "PROCESS"].iter().all(|privilege| grants.has_global(privilege));
     let flavor = session.flavor();
-    let mut survey = Survey {
+    let mut survey = Inventory {
         forgets_settings: !flavor.can_persist(),
         limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
         sees_all: sees_programs && sees_server,
@@ -33,7 +33,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
             && grants.has_or_super("CONNECTION_ADMIN"),
         may_define: grants.has_or_super("SET_USER_ID") || grants.has_global("SET_ANY_DEFINER"),
         may_create_accounts: grants.has_global("CREATE USER"),
-        ..Survey::default()
+        ..Inventory::default()
     };
     let sql = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA IN ({})",
@@ -75,7 +75,7 @@ async fn survey_accounts(
     schemas: &[String],
     programs: &[ListedProgram],
     grants: &Grants,
-    survey: &mut Survey,
+    survey: &mut Inventory,
 ) -> Result<(), Error> {
     let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
@@ -98,7 +98,7 @@ async fn survey_accounts(
             .filter(|program| is_among(&system_users, &program.definer));
         survey.protected = protected.map(|program| program.object.clone()).collect();
     }
-    let writers = accounts::with_rights(session, schemas, WRITES).await?;
+    let writers = accounts::with_privileges(session, schemas, WRITES).await?;
     let writers = Vec::from_iter(writers.iter().filter(is_other).filter(|account| privileged.contains(account)));
     let connected = session
         .rows::<String>("SELECT DISTINCT USER FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%'")
@@ -113,7 +113,7 @@ async fn survey_accounts(
     // granted the privileges of its roles directly.
     let (all, users) = (
         accounts::list(session, "SELECT user, host FROM mysql.user").await?,
-        accounts::with_rights(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?,
+        accounts::with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?,
     );
     let roles = accounts::roles(session).await?;
     let is_user = |account: &ServerObject| {

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_known_by_a_variable_its_version_or_its_address() {
+    fn detects_service_by_variable_version_or_address() {
         for (address, version, (name, value), expected) in [
             ("db:3306", "8.0.36", ("basedir", "/usr/"), Hosting::SelfManaged),
             ("db:3306", "8.0.36", ("basedir", "/rdsdbbin/mysql-8.0.36.R2/"), Hosting::Rds),

@@ -6,9 +6,9 @@
 use std::fmt;
 
 use crate::core::ddl::rewrite::{self, IgnoredKeys, dialect};
-use crate::core::sql::token::Reading;
+use crate::core::sql::token::ParseMode;
 use crate::core::sql::versioned_comment;
-use crate::core::stream::gtid_set::{GtidSet, PositionForm};
+use crate::core::stream::gtid_set::{PositionForm, TransactionSet};
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::flavor::hosting::Hosting;
@@ -19,7 +19,7 @@ pub(crate) const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 to 11.x"
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 pub(crate) const UTF8MB4_GENERAL_CI: u16 = 45;
 /// Servers that speak the MySQL protocol but have no compatible binary log.
-const IMITATIONS: [&str; 5] = ["tidb", "oceanbase", "vitess", "doris", "clickhouse"];
+const MYSQL_EMULATORS: [&str; 5] = ["tidb", "oceanbase", "vitess", "doris", "clickhouse"];
 /// Error codes for a statement that exceeded the limit set by `Flavor::time_limited`.
 pub(crate) const TIME_LIMIT_EXCEEDED: [u16; 2] = [3024, 1969];
 /// Errors that `Flavor::failing_expression` raises.
@@ -64,7 +64,7 @@ impl fmt::Display for Flavor {
 /// Identity.
 impl Flavor {
     /// Reads `VERSION()`; `None` if the server is not supported.
-    pub fn of(version: &str) -> Option<Self> {
+    pub fn new(version: &str) -> Option<Self> {
         let text = version.to_lowercase();
         let family = if text.contains("mariadb") {
             Family::MariaDb
@@ -73,7 +73,7 @@ impl Flavor {
         };
         let version = versioned_comment::number(&text)?;
         let is_supported = match family {
-            Family::MySql => version >= 50_709 && !IMITATIONS.iter().any(|name| text.contains(name)),
+            Family::MySql => version >= 50_709 && !MYSQL_EMULATORS.iter().any(|name| text.contains(name)),
             Family::MariaDb => (100_600..120_000).contains(&version),
         };
         is_supported.then_some(Self {
@@ -278,7 +278,7 @@ impl Flavor {
 
     /// Returns the form of `position`. A file position is never empty, so an empty position is assumed to be in the server's GTID
     /// form.
-    pub(crate) fn form_of(self, position: &GtidSet) -> PositionForm {
+    pub(crate) fn form_of(self, position: &TransactionSet) -> PositionForm {
         position.form().unwrap_or(self.gtid_form())
     }
 
@@ -343,7 +343,7 @@ pub(crate) struct PortableStatement {
 impl Flavor {
     /// Returns a logged statement as the server executed it. Versioned comments that the server executed are unwrapped, and all
     /// other versioned comments are removed.
-    pub(crate) fn executed_text(self, text: &str, reading: Reading) -> String {
+    pub(crate) fn executed_text(self, text: &str, reading: ParseMode) -> String {
         match self.family {
             Family::MySql => versioned_comment::executed_by(text, reading.escapes(), self.version),
             Family::MariaDb => versioned_comment::executed_by_mariadb(text, reading.escapes()),
@@ -364,15 +364,15 @@ impl Flavor {
         definition_of: impl Fn(TableName) -> Option<&'a str>,
     ) -> PortableStatement {
         let (text, replaces_table) = match self.family {
-            Family::MariaDb => dialect::of_mariadb(text, session.reading(), &session.default_schema, definition_of),
-            Family::MySql if self.is_mysql_5_7() => (dialect::of_mysql_5_7(text, session.reading()), false),
+            Family::MariaDb => dialect::from_mariadb(text, session.parse_mode(), &session.default_schema, definition_of),
+            Family::MySql if self.is_mysql_5_7() => (dialect::from_mysql_5_7(text, session.parse_mode()), false),
             Family::MySql => (text.to_vec(), false),
         };
         PortableStatement { text, replaces_table }
     }
 
     /// Removes `REFERENCES` clauses from column definitions if this server ignores them, as MySQL before 9.0 does.
-    pub(crate) fn without_ignored_keys(self, text: &[u8], reading: Reading) -> Vec<u8> {
+    pub(crate) fn without_ignored_keys(self, text: &[u8], reading: ParseMode) -> Vec<u8> {
         match self.is_mariadb() || self.version >= 90_000 {
             true => text.to_vec(),
             false => rewrite::without_ignored_keys(text, reading, IgnoredKeys::Inline),
@@ -396,7 +396,7 @@ impl Flavor {
     }
 
     /// Translates a definition into this server's dialect. `may_be_mariadb` is false if the text is known to come from MySQL.
-    pub(crate) fn translated(self, text: &[u8], reading: Reading, may_be_mariadb: bool) -> Vec<u8> {
+    pub(crate) fn translated(self, text: &[u8], reading: ParseMode, may_be_mariadb: bool) -> Vec<u8> {
         let text = if may_be_mariadb && !self.is_mariadb() {
             dialect::for_mysql(text, reading)
         } else {
@@ -415,13 +415,13 @@ impl Flavor {
         let mut session = source.clone();
         if let Some([client, connection, _]) = &mut session.collations
             && self.is_mysql_5_7()
-            && dialect::has_generated_column(text, source.reading())
+            && dialect::has_generated_column(text, source.parse_mode())
         {
             *connection = *client;
         }
         // Set the default utf8mb4 collation only if the statement needs it, because MySQL would also apply that collation to the
         // strings in CHECK constraints.
-        if source.is_mariadb && !self.is_mariadb() && !dialect::has_implicit_utf8mb4(text, source.reading()) {
+        if source.is_mariadb && !self.is_mariadb() && !dialect::has_implicit_utf8mb4(text, source.parse_mode()) {
             session.utf8mb4_collation = None;
         }
         session
@@ -480,7 +480,7 @@ impl Flavor {
     /// Completes the output of `SHOW CREATE TABLE`, so that it means the same on every server.
     pub(crate) fn explicit_definition(self, create_sql: String) -> String {
         match self.is_mysql_5_7() {
-            true => dialect::with_utf8mb4_collation(&create_sql, DdlSession::default().reading()),
+            true => dialect::with_utf8mb4_collation(&create_sql, DdlSession::default().parse_mode()),
             false => create_sql,
         }
     }
@@ -543,8 +543,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_supported_or_not() {
-        let name = |version| Flavor::of(version).map(|flavor| flavor.to_string());
+    fn detects_supported_versions() {
+        let name = |version| Flavor::new(version).map(|flavor| flavor.to_string());
         for (version, expected) in [
             ("5.7.44-log", "MySQL 5.7"),
             ("9.7.4", "MySQL 9.7"),
@@ -558,8 +558,8 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_in_the_terms_of_the_server() {
-        let advice = |version, hosting| Flavor::of(version).unwrap().hosted(hosting).advice("binlog_format", "'ROW'");
+    fn advice_matches_server_flavor() {
+        let advice = |version, hosting| Flavor::new(version).unwrap().hosted(hosting).advice("binlog_format", "'ROW'");
         assert_eq!(advice("8.4.2", Hosting::SelfManaged), "SET PERSIST binlog_format = 'ROW'");
         assert!(advice("5.7.44", Hosting::SelfManaged).starts_with("SET GLOBAL binlog_format = 'ROW'"));
         assert!(advice("8.0.32", Hosting::Aurora).contains("binlog_format to ROW in the DB cluster parameter group"));

@@ -3,7 +3,7 @@
 use crate::config::secrets;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use crate::core::check::report::NotReached;
+use crate::core::check::report::ConnectFailure;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
@@ -11,7 +11,7 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::prove_fix;
+use crate::mysql::error_fix::pin_fix;
 use crate::mysql::flavor::SUPPORTED;
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::grants::Grants;
@@ -24,7 +24,11 @@ use crate::mysql::source::binlog::positions::binlog_end;
 pub(super) type CheckName = (ErrorCode, &'static str);
 
 /// Connects to the database. On failure, adds a finding and returns `None`.
-pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
+pub(in crate::mysql) async fn connect_checked(
+    endpoint: &DatabaseSpec,
+    side: &str,
+    findings: &mut Vec<Finding>,
+) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
     let session = match Session::connect(endpoint).await {
         Ok(session) => session,
@@ -56,19 +60,19 @@ pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, finding
 }
 
 /// Returns why the database cannot be reached from this peer; `None` if it can.
-pub async fn reach(endpoint: &DatabaseSpec) -> Option<NotReached> {
+pub async fn probe(endpoint: &DatabaseSpec) -> Option<ConnectFailure> {
     match Session::connect(endpoint).await {
         Ok(session) => {
             session.close().await;
             None
         }
-        Err(error) => Some(not_reached(&error)),
+        Err(error) => Some(connect_failure(&error)),
     }
 }
 
 /// Converts an error into the form that is reported to other peers.
-pub fn not_reached(error: &Error) -> NotReached {
-    NotReached {
+pub fn connect_failure(error: &Error) -> ConnectFailure {
+    ConnectFailure {
         fault: error.fault(),
         is_refused: error.disposition() == Disposition::Fatal || error.code().is_fixable_on_server(),
     }
@@ -117,7 +121,7 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
             object,
             "not verified: after a restart the server will ask for the actual password, which peer will not send",
             "a pinned certificate (in the secret, or in the job if the job contains the password)",
-            prove_fix(certificate.as_deref(), secret.as_deref()),
+            pin_fix(certificate.as_deref(), secret.as_deref()),
         ),
     })
 }
@@ -166,7 +170,7 @@ pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Find
 
 /// Reports the server's version and its managed service, if any. Later findings phrase their fixes for that service.
 pub(in crate::mysql) async fn check_version(side: &str, session: &mut Session) -> Result<Finding, Error> {
-    session.recognize_hosting().await?;
+    session.detect_hosting().await?;
     let found = match session.flavor().hosting() {
         Hosting::SelfManaged => session.version().to_owned(),
         hosting => format!("{} on {hosting}", session.version()),
@@ -290,7 +294,7 @@ pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> 
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.
-pub(in crate::mysql) fn unseen(severity: Severity, id: ErrorCode, object: &str, hidden: &str, fix: String) -> Finding {
+pub(in crate::mysql) fn inconclusive(severity: Severity, id: ErrorCode, object: &str, hidden: &str, fix: String) -> Finding {
     let expected = format!("the privilege to see {hidden}");
     Finding::bad(severity, id, object, "not visible to this account", expected, fix)
 }
@@ -311,7 +315,7 @@ pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix:
 }
 
 /// Handles the outcome of a check that needs extra privileges: a refusal by the server becomes a warning instead of an error.
-pub(super) fn settle((id, object): CheckName, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
+pub(super) fn tolerate_denied((id, object): CheckName, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
     match outcome {
         Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![Finding::bad(
             Severity::Warn,

@@ -14,7 +14,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<[Find
     let settings = read(session, marks.is_some()).await?;
     let mut schemas = Vec::new();
     if !settings.binlog_filter.is_empty() {
-        let wanted = spec.scope().wanted();
+        let wanted = spec.scope().selector();
         schemas = session.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA").await?;
         schemas.retain(|schema: &String| wanted.has_schema(schema) && schema != spec.sink.meta_schema());
     }

@@ -18,7 +18,7 @@ mod source_values;
 mod standbys;
 
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::report::{CheckQuestion, CheckReport, ClockReading, SourceFacts, TableFacts};
+use crate::core::check::report::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
 use crate::core::job::spec::JobSpec;
 use crate::core::table::definition;
 use crate::core::table::schema::TableName;
@@ -30,7 +30,7 @@ use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
 use source_tables::ReadableTables;
 
-pub use access::{check_secret, is_loopback, not_reached, reach};
+pub use access::{check_secret, connect_failure, is_loopback, probe};
 pub use other_jobs::{upstream, writers};
 pub use pair::check_pair;
 pub(crate) use settings::check_gtid_features;
@@ -48,18 +48,18 @@ const CLOCK_READINGS: usize = 3;
 ///
 /// # Errors
 /// Fails only if the connection breaks. Every other problem is reported as a finding.
-pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let spec = &question.spec;
     let mut report = CheckReport::default();
     let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
         Ok(endpoint) => endpoint,
         Err(error) => {
-            report.findings.push(Finding::of_fault(error.fault()));
+            report.findings.push(Finding::from_fault(error.fault()));
             return Ok(report);
         }
     };
     report.findings.push(access::check_secret(spec, endpoint, "source"));
-    let Some(mut session) = access::enter(endpoint, "source", &mut report.findings).await else {
+    let Some(mut session) = access::connect_checked(endpoint, "source", &mut report.findings).await else {
         return Ok(report);
     };
     session::prepare(&mut session).await?;
@@ -87,9 +87,11 @@ pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         .push(source_sizes::check_history(&mut session, spec, &grants).await?);
     if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
         let start = source_server::check_start(&mut session, spec, endpoint, own).await;
-        report.findings.extend(access::settle(source_server::START, start)?);
+        report.findings.extend(access::tolerate_denied(source_server::START, start)?);
         let replicas = source_replicas::check(&mut session, own, question.is_known).await;
-        report.findings.extend(access::settle(source_replicas::REPLICAS, replicas)?);
+        report
+            .findings
+            .extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
     }
     report.findings.extend(standbys::check(&mut session, spec, endpoint).await);
     let server = pair::facts(&mut session).await?;
@@ -146,9 +148,9 @@ async fn binlog_details(
     findings.push(settings::check_checksum(session).await?);
     findings.push(source_server::check_server_id(session).await?);
     let retention = source_server::check_retention(session, spec, tables).await;
-    findings.extend(access::settle(source_server::RETENTION, retention)?);
+    findings.extend(access::tolerate_denied(source_server::RETENTION, retention)?);
     let prepared = source_server::check_prepared(session).await;
-    findings.extend(access::settle(source_server::PREPARED, prepared)?);
+    findings.extend(access::tolerate_denied(source_server::PREPARED, prepared)?);
     Ok(())
 }
 
@@ -163,11 +165,11 @@ async fn source_details(
     if spec.sink.executes_ddl() {
         findings.extend(source_tables::check_programs(session, tables, grants).await?);
         findings.push(source_tables::check_parents(found));
-        findings.push(source_tables::check_places(found));
+        findings.push(source_tables::check_directories(found));
     }
     findings.extend(source_tables::check_printed_text(found, session.flavor()));
     findings.push(source_tables::check_tool_tables(session, spec).await?);
-    findings.extend(source_tables::check_sight(spec, grants));
+    findings.extend(source_tables::check_visibility(spec, grants));
     Ok(())
 }
 
@@ -181,7 +183,7 @@ pub(super) async fn read_clock(session: &mut Session, now_us: WallClock<'_>) -> 
             .first::<i64>("SELECT CAST(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000 AS SIGNED)")
             .await?
             .unwrap_or(asked);
-        let reading = ClockReading::of(asked, theirs, now_us());
+        let reading = ClockReading::new(asked, theirs, now_us());
         if best.is_none_or(|best| reading.within_us < best.within_us) {
             best = Some(reading);
         }

@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 
 use crate::core::check::circular::Upstream;
-use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
 use crate::core::job::spec::JobSpec;
-use crate::core::scope::merge::Rows;
+use crate::core::scope::merge::RowSubset;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::TARGET_NAME;
@@ -19,7 +19,7 @@ use crate::mysql::session::Session;
 ///
 /// # Errors
 /// The target is unreachable, or a query failed.
-pub async fn writers(spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable>, Error> {
+pub async fn writers(spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, Error> {
     let mut session = Session::connect(spec.sink.endpoint()).await?;
     let found = on_target(&mut session, spec, own).await;
     session.close().await;
@@ -30,13 +30,15 @@ pub async fn writers(spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable
 pub(in crate::mysql) async fn on_target(
     session: &mut Session,
     spec: &JobSpec,
-    own: &[Own],
+    own: &[JobTableInfo],
 ) -> Result<Vec<OverlappingTable>, Error> {
     let tables: Vec<&TableName> = own.iter().map(|own| &own.target).collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
         let is_ours = *schema == spec.sink.meta_schema();
-        let writers = of_schema(session, &tables, schema, is_ours, None).await.unwrap_or_default();
+        let writers = writers_in_schema(session, &tables, schema, is_ours, None)
+            .await
+            .unwrap_or_default();
         found.extend(writers.into_iter().filter(|writer| !(is_ours && writer.job == spec.name.0)));
     }
     Ok(found)
@@ -51,7 +53,10 @@ pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Op
     let tables: Vec<&TableName> = tables.iter().collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
-        for writer in of_schema(session, &tables, schema, true, of_source).await.unwrap_or_default() {
+        for writer in writers_in_schema(session, &tables, schema, true, of_source)
+            .await
+            .unwrap_or_default()
+        {
             let job = quote::text(&writer.job);
             let sql = format!(
                 "SELECT p.source_uuid, EXISTS (SELECT 1 FROM {} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.connection_id) \
@@ -80,7 +85,7 @@ pub(super) async fn meta_schemas(session: &mut Session) -> Result<Vec<String>, E
 }
 
 /// Returns the jobs that one meta schema records as writers of these tables; `None` if this account may not read the schema.
-async fn of_schema(
+async fn writers_in_schema(
     session: &mut Session,
     tables: &[&TableName],
     schema: &str,
@@ -117,8 +122,10 @@ async fn of_schema(
             job,
             source: format!("{source_schema}.{source_table}"),
             target,
-            is_merged: definition.as_ref().is_ok_and(|table| Own::of_table(table).is_merged),
-            rows: definition.map_or_else(|_| Rows::default(), |table| Rows::of_table(&table)),
+            is_merged: definition
+                .as_ref()
+                .is_ok_and(|table| JobTableInfo::from_table(table).is_merged),
+            rows: definition.map_or_else(|_| RowSubset::default(), |table| RowSubset::from_table(&table)),
             certainty: if is_ours { Certainty::Writes } else { Certainty::Elsewhere },
         });
     }

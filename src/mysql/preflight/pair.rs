@@ -7,7 +7,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{ServerFacts, SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
-use crate::core::printable::some_of;
+use crate::core::printable::abbreviated_list;
 use crate::core::table::schema::ColumnKind;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -16,7 +16,7 @@ use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::current_name;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::system_zone::steady_offset;
+use crate::mysql::source::binlog::system_zone::fixed_offset;
 
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     // The session was set to UTC for reading definitions, so restore the server's default time zone.
@@ -24,7 +24,7 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     let offset = session
         .first::<i64>("SELECT CAST(TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), NOW()) AS SIGNED)")
         .await?;
-    let steady_offset = steady_offset(session).await?;
+    let steady_offset = fixed_offset(session).await?;
     session.execute("SET SESSION time_zone = '+00:00'").await?;
     Ok(ServerFacts {
         uuid: session.server_uuid().to_owned(),
@@ -51,7 +51,7 @@ pub(in crate::mysql) async fn check(
     let mut findings = vec![
         check_pair(&source.server.uuid, &target.uuid),
         check_ids(&source.server, &target, flavor),
-        check_age(&source.server, &target),
+        check_version_order(&source.server, &target),
         check_packets(&source.server, &target, flavor),
         check_names(source, &target),
     ];
@@ -159,7 +159,7 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
                 Severity::Warn,
                 ErrorCode::UnresolvableConflicts,
                 object,
-                some_of(&names),
+                abbreviated_list(&names),
                 expected,
                 fix,
             )
@@ -192,9 +192,9 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
-fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {
+fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
     let object = "versions of source and target";
-    let flavors = Flavor::of(&target.version).zip(Flavor::of(&source.version));
+    let flavors = Flavor::new(&target.version).zip(Flavor::new(&source.version));
     if !flavors.is_some_and(|(target, source)| target.is_older_than(source)) {
         return Finding::ok(
             ErrorCode::TargetOlderThanSource,
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn names_matter_only_where_a_server_folds_them() {
+    fn name_case_matters_only_if_server_folds_it() {
         assert_eq!(names(&["a", "A"], 0, 0), Severity::Ok);
         assert_eq!(names(&["a", "A"], 0, 1), Severity::Fail);
         assert_eq!(names(&["Orders"], 0, 1), Severity::Warn);
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_reads_as_the_server_takes_it() {
+    fn formats_utc_offset() {
         assert_eq!(
             (offset(0).as_str(), offset(330).as_str(), offset(-210).as_str()),
             ("+00:00", "+05:30", "-03:30")

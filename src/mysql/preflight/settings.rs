@@ -31,7 +31,7 @@ const fn fatal(id: ErrorCode, name: &'static str, expected: &'static str) -> Set
 
 /// Returns a setting for which a different value causes only a warning. The documentation of the error code describes the
 /// drawbacks.
-const fn costly(id: ErrorCode, name: &'static str, expected: &'static str) -> Setting {
+const fn recommended(id: ErrorCode, name: &'static str, expected: &'static str) -> Setting {
     Setting {
         severity: Severity::Warn,
         ..fatal(id, name, expected)
@@ -41,15 +41,15 @@ const fn costly(id: ErrorCode, name: &'static str, expected: &'static str) -> Se
 const SOURCE_SETTINGS: [Setting; 5] = [
     fatal(ErrorCode::BinlogDisabled, "log_bin", "ON"),
     fatal(ErrorCode::BinlogFormat, "binlog_format", "ROW"),
-    costly(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL"),
-    costly(ErrorCode::BinlogPartialJson, "binlog_row_value_options", ""),
+    recommended(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL"),
+    recommended(ErrorCode::BinlogPartialJson, "binlog_row_value_options", ""),
     // If this is off, transactions may become visible in a different order than they are logged (docs/algorithms/copy.md).
     fatal(ErrorCode::BinlogCommitOrder, "binlog_order_commits", "ON"),
 ];
 
 /// Full row images are required for Kafka, whose records hold whole rows, and for MariaDB, whose partial images cannot be
 /// completed.
-const WHOLE_ROWS: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL")];
+const FULL_ROW_IMAGE: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL")];
 
 /// Without checksums, a corrupted binlog event may go undetected.
 const CHECKSUM: Setting = Setting {
@@ -65,7 +65,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<F
     let mut findings = vec![check_gtid_features(spec, session.flavor(), form)];
     let of_sink: &[Setting] = match spec.sink.kind {
         SinkSpec::Mysql(_) if session.flavor().has_usable_minimal_images() => &[],
-        SinkSpec::Mysql(_) | SinkSpec::Kafka(_) => &WHOLE_ROWS,
+        SinkSpec::Mysql(_) | SinkSpec::Kafka(_) => &FULL_ROW_IMAGE,
     };
     let is_replaced = |setting: &Setting| of_sink.iter().any(|own| own.id == setting.id);
     for setting in SOURCE_SETTINGS.iter().filter(|setting| !is_replaced(setting)).chain(of_sink) {

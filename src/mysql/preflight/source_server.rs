@@ -9,14 +9,14 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::stable_hash::uuid_of;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::refused;
-use crate::mysql::preflight::access::{CheckName, grant, unseen};
+use crate::mysql::preflight::access::{CheckName, grant, inconclusive};
 use crate::mysql::preflight::other_jobs::meta_schemas;
 use crate::mysql::preflight::settings::global_number;
 use crate::mysql::preflight::source_sizes::table_bytes;
@@ -62,7 +62,7 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
         StartPoint::Snapshot | StartPoint::SnapshotOnly => table_bytes(session, tables).await?,
         StartPoint::Now | StartPoint::Gtid(_) | StartPoint::File(_) | StartPoint::Time(_) => 0,
     };
-    let wanted = wanted_seconds(bytes, spec.link.rate_bytes);
+    let wanted = recommended_retention(bytes, spec.link.rate_bytes);
     let (flavor, hosting) = (session.flavor(), session.flavor().hosting());
     let (severity, found) = match extent::retention(session).await? {
         Retention::Unlimited => (Severity::Ok, "binary logs are kept until they are purged manually".to_owned()),
@@ -101,7 +101,7 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
 }
 
 /// Returns the recommended retention: twice the estimated duration of the copy, and at least `RETENTION_MIN_S`.
-fn wanted_seconds(bytes: u64, rate_bytes: u64) -> u64 {
+fn recommended_retention(bytes: u64, rate_bytes: u64) -> u64 {
     copy_seconds(bytes, rate_bytes).saturating_mul(2).max(RETENTION_MIN_S)
 }
 
@@ -132,7 +132,7 @@ pub(super) async fn check_start(
             let reader = &ReaderOptions {
                 server_id,
                 replica_uuid,
-                from: GtidSet::default(),
+                from: TransactionSet::default(),
                 heartbeat: Duration::from_secs(1),
             };
             Ok(vec![match (TimeSearch {
@@ -176,7 +176,7 @@ pub(super) async fn check_start(
     }
 }
 
-async fn check_set(session: &mut Session, object: &str, set: &GtidSet) -> Result<Finding, Error> {
+async fn check_set(session: &mut Session, object: &str, set: &TransactionSet) -> Result<Finding, Error> {
     let set = match start_position::checked_set(session, set).await {
         Err(error @ Error::Unsuitable { .. }) => return Ok(refused(START.0, object, &error, error.fix())),
         set => set?,
@@ -215,7 +215,7 @@ pub(super) async fn check_prepared(session: &mut Session) -> Result<Vec<Finding>
         return Ok(vec![Finding::ok(PREPARED.0, object, "none")]);
     }
     let xid = |(format, global_bytes, _, data): &(i64, i64, i64, Vec<u8>)| {
-        Some(Xid::of_recover(*format, *global_bytes, data)?.to_string())
+        Some(Xid::from_recover(*format, *global_bytes, data)?.to_string())
     };
     let found: Vec<String> = rows.iter().filter_map(xid).collect();
     Ok(vec![Finding::bad(
@@ -255,7 +255,13 @@ pub(super) async fn check_chain(
         let fix = grant("SELECT", &grants.scope(schema), grants);
         let hidden = "peer's meta tables on the source, which show whether a job in another cluster would replicate each row \
             back in an endless loop";
-        return Ok(unseen(Severity::Fail, ErrorCode::JobsWritingToSource, object, hidden, fix));
+        return Ok(inconclusive(
+            Severity::Fail,
+            ErrorCode::JobsWritingToSource,
+            object,
+            hidden,
+            fix,
+        ));
     }
     let schemas = meta_schemas(session).await?;
     let found = match schemas.is_empty() {
@@ -271,11 +277,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_reckoned_with_the_slower_of_link_and_servers() {
+    fn copy_estimate_uses_slower_of_link_and_server() {
         let terabyte = 1_000_000_000_000;
-        assert_eq!(wanted_seconds(1, 0), RETENTION_MIN_S);
-        assert_eq!(wanted_seconds(terabyte, 0), 200_000);
-        assert_eq!(wanted_seconds(terabyte, 1_000_000), 2_000_000);
-        assert_eq!(wanted_seconds(terabyte, 1_000_000_000), 200_000);
+        assert_eq!(recommended_retention(1, 0), RETENTION_MIN_S);
+        assert_eq!(recommended_retention(terabyte, 0), 200_000);
+        assert_eq!(recommended_retention(terabyte, 1_000_000), 2_000_000);
+        assert_eq!(recommended_retention(terabyte, 1_000_000_000), 200_000);
     }
 }

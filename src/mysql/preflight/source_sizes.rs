@@ -102,10 +102,10 @@ pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants:
     let sql = "SELECT CAST(trx_mysql_thread_id AS UNSIGNED) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id > 0 \
                ORDER BY trx_started LIMIT 1";
     let oldest = session.first::<u64>(sql).await?;
-    Ok(judge_history(length, oldest, is_copy(spec)))
+    Ok(history_finding(length, oldest, is_copy(spec)))
 }
 
-fn judge_history(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
+fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
     let object = "history list of the source";
     let found = format!("{length} transactions to purge");
     if !is_copy || length < HISTORY_MAX {
@@ -133,16 +133,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_history_is_reported_with_the_session_that_holds_it_and_only_before_a_copy() {
-        let long = judge_history(HISTORY_MAX, Some(7), true);
+    fn long_undo_history_warns_only_before_copy() {
+        let long = history_finding(HISTORY_MAX, Some(7), true);
         assert_eq!(long.severity, Severity::Warn);
         assert!(
             long.found.contains("1000000") && long.fix.contains("thread_id = 7;"),
             "{long:?}"
         );
         assert!(long.fix.starts_with("SELECT ") && !long.fix.contains("KILL"), "{long:?}");
-        assert_eq!(judge_history(HISTORY_MAX - 1, Some(7), true).severity, Severity::Ok);
-        assert_eq!(judge_history(HISTORY_MAX, Some(7), false).severity, Severity::Ok);
-        assert!(judge_history(HISTORY_MAX, None, true).fix.starts_with("wait"));
+        assert_eq!(history_finding(HISTORY_MAX - 1, Some(7), true).severity, Severity::Ok);
+        assert_eq!(history_finding(HISTORY_MAX, Some(7), false).severity, Severity::Ok);
+        assert!(history_finding(HISTORY_MAX, None, true).fix.starts_with("wait"));
     }
 }

@@ -14,9 +14,9 @@ use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
 use crate::core::redactable::redactable;
-use crate::core::row::cascade::beyond_the_server;
-use crate::core::scope::selection::Chosen;
+use crate::core::row::cascade::find_deep_cascade;
 use crate::core::scope::selection::NamePattern;
+use crate::core::scope::selection::SelectedTable;
 use crate::core::scope::selection::unused_rules;
 use crate::core::scope::table_map::map_of;
 use crate::core::table::definition::{as_innodb, engine, without_counter};
@@ -25,7 +25,7 @@ use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
-use crate::mysql::preflight::access::{grant, refused, unseen};
+use crate::mysql::preflight::access::{grant, inconclusive, refused};
 use crate::mysql::quote;
 use crate::mysql::schema::cascades;
 use crate::mysql::schema::inspect;
@@ -61,11 +61,11 @@ pub(super) async fn check(
     let chosen = match tables::chosen(session, spec).await? {
         Ok(chosen) => chosen,
         Err(Faults(faults)) => {
-            findings.extend(faults.into_iter().map(Finding::of_fault));
+            findings.extend(faults.into_iter().map(Finding::from_fault));
             return Ok(ReadableTables::default());
         }
     };
-    findings.extend(check_awaited(session, spec, grants, &chosen).await?);
+    findings.extend(check_unmatched_rules(session, spec, grants, &chosen).await?);
     let mut tables = ReadableTables {
         chosen: chosen.iter().map(|table| table.name.clone()).collect(),
         ..ReadableTables::default()
@@ -73,7 +73,7 @@ pub(super) async fn check(
     let mut readable = inspect::readable(session, &tables.chosen).await?;
     let collations = inspect::collations(session, &tables.chosen).await?;
     let schema_collations = tables::schema_collations(session).await?;
-    let (mut schemas, wanted) = (Vec::new(), spec.scope().wanted());
+    let (mut schemas, wanted) = (Vec::new(), spec.scope().selector());
     for table in &chosen {
         let known = readable.remove(&table.name);
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
@@ -98,7 +98,7 @@ pub(super) async fn check(
                 .into_iter()
                 .map(|parent| (schema.name.clone(), parent)),
         );
-        if is_placed(&as_innodb(&schema.create_sql)) {
+        if has_directory(&as_innodb(&schema.create_sql)) {
             tables.placed.push(schema.name.to_string());
         }
         match map_of(&schema, table, &wanted) {
@@ -110,25 +110,30 @@ pub(super) async fn check(
                     .push(facts(&schema, table, collations.get(&table.name).cloned().flatten()));
                 schemas.push(schema);
             }
-            Err(faults) => findings.extend(faults.into_iter().map(Finding::of_fault)),
+            Err(faults) => findings.extend(faults.into_iter().map(Finding::from_fault)),
         }
     }
-    for error in cascades::unfit(session, &schemas, |name| wanted.choice(name).is_some()).await? {
+    for error in cascades::unsupported(session, &schemas, |name| wanted.choice(name).is_some()).await? {
         let object = format!("table {} of the source", error.fault().object);
         findings.push(refused(ErrorCode::SourceTable, &object, &error, error.fix()));
     }
-    tables.deep_cascade = beyond_the_server(&schemas).map(|table| table.on_target().name.clone());
+    tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)
 }
 
 /// Warns about each table rule that matches no table, because the rule may contain a typo.
-async fn check_awaited(session: &mut Session, spec: &JobSpec, grants: &Grants, chosen: &[Chosen]) -> Result<Vec<Finding>, Error> {
+async fn check_unmatched_rules(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    chosen: &[SelectedTable],
+) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     for which in unused_rules(&spec.tables, &spec.selection, chosen) {
         // Matching tables may exist, but be invisible to the account because it lacks a privilege.
-        if let Some(hidden) = check_sight(spec, grants)
+        if let Some(hidden) = check_visibility(spec, grants)
             .filter(|_| !matches!(which.table, Some(NamePattern::Exact(_))) || matches!(which.schema, NamePattern::Regex(_)))
         {
             let (object, found) = (format!("tables {which} of the source"), "none that the account can see");
@@ -144,7 +149,7 @@ async fn check_awaited(session: &mut Session, spec: &JobSpec, grants: &Grants, c
         }
         let similar = match (&which.schema, &which.table) {
             (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => {
-                meant(session, &TableName::new(schema, table)).await?
+                suggest_table(session, &TableName::new(schema, table)).await?
             }
             _ => None,
         };
@@ -239,7 +244,7 @@ fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
     ))
 }
 
-fn facts(table: &TableSchema, chosen: &Chosen, collation: Option<String>) -> TableFacts {
+fn facts(table: &TableSchema, chosen: &SelectedTable, collation: Option<String>) -> TableFacts {
     let on_target = table.on_target();
     TableFacts {
         source: table.name.clone(),
@@ -275,7 +280,7 @@ async fn check_table(
             if !grants.has_on_table("SELECT", name) {
                 fix = redactable!("correct its name in the job, or {right}");
             }
-            if let Some(meant) = meant(session, name).await? {
+            if let Some(meant) = suggest_table(session, name).await? {
                 fix = redactable!("did you mean {meant}? Otherwise, {}", fix);
             }
             findings.push(refused(ErrorCode::SourceTable, &object, &error, fix));
@@ -304,7 +309,7 @@ async fn check_table(
 
 /// Suggests a table that the user may have meant by a nonexistent name: either a similarly named table in the same schema, or a
 /// table of the same name in a similarly named schema.
-async fn meant(session: &mut Session, name: &TableName) -> Result<Option<TableName>, Error> {
+async fn suggest_table(session: &mut Session, name: &TableName) -> Result<Option<TableName>, Error> {
     let tables = format!(
         "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} LIMIT {NAMES_MAX}",
         quote::text(&name.schema)
@@ -384,9 +389,9 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
     let events = events.iter().map(|(schema, name)| format!("event {schema}.{name}"));
     let found: Vec<String> = triggers.chain(events).collect();
     if found.is_empty() {
-        return Ok(vec![match grants.lacking(&["TRIGGER", "EVENT"], tables) {
+        return Ok(vec![match grants.missing_grants(&["TRIGGER", "EVENT"], tables) {
             None => Finding::ok(ErrorCode::SourceTriggersAndEvents, object, "none"),
-            Some(fix) => unseen(
+            Some(fix) => inconclusive(
                 Severity::Warn,
                 ErrorCode::SourceTriggersAndEvents,
                 object,
@@ -428,14 +433,14 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
 }
 
 /// Reports missing privileges that may hide tables from the job's patterns.
-pub(super) fn check_sight(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
+pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
     let hidden = pattern_scopes(spec)
         .into_iter()
         .filter(|scope| !grants.has_scope("SELECT", scope));
     let fixes: Vec<String> = hidden.map(|scope| grant("SELECT", &scope, grants)).collect();
     let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
     (!fixes.is_empty()).then(|| {
-        unseen(
+        inconclusive(
             Severity::Warn,
             ErrorCode::InvisibleTables,
             "tables matching the job's patterns",
@@ -448,7 +453,7 @@ pub(super) fn check_sight(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
 /// Warns of tables that look like those of gh-ost or pt-online-schema-change.
 pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> Result<Finding, Error> {
     let object = "tables of online schema changes";
-    let left = tables::left_to_tools(session, spec).await?;
+    let left = tables::skipped_helper_tables(session, spec).await?;
     if left.is_empty() {
         return Ok(Finding::ok(
             ErrorCode::OnlineDdlTables,
@@ -470,7 +475,7 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
 }
 
 /// Reports table options that name a directory on the source's disk.
-pub(super) fn check_places(tables: &ReadableTables) -> Finding {
+pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
     let object = "files of the source's tables";
     if tables.placed.is_empty() {
         return Finding::ok(ErrorCode::TableLocation, object, "in the server's data directory");
@@ -487,7 +492,7 @@ pub(super) fn check_places(tables: &ReadableTables) -> Finding {
 
 /// Whether the options of a table or its partitions name a directory. These options come after the last column or key in the
 /// definition.
-fn is_placed(create_sql: &str) -> bool {
+fn has_directory(create_sql: &str) -> bool {
     create_sql
         .rsplit("\n)")
         .next()

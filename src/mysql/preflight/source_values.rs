@@ -103,7 +103,7 @@ async fn warning(session: &mut Session, table: &TableSchema, value: &str) -> Res
         // The expression comes from the server, so use a prepared statement to keep it from injecting further statements.
         let limit = std::time::Duration::from_secs(5);
         let asked = session
-            .within(limit, "a check of generated column values", async |conn| {
+            .with_timeout(limit, "a check of generated column values", async |conn| {
                 conn.exec_drop(sql, ()).await
             })
             .await;

@@ -11,8 +11,8 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::address;
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::settings;
 use crate::mysql::session::Session;
@@ -20,21 +20,16 @@ use crate::mysql::source::binlog::positions;
 use crate::mysql::source::session;
 
 /// Timeout for inspecting one standby. It is a small fraction of the timeout for the whole check.
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is wrong with a standby, and its fix.
-type Obstacle = (Redactable, Redactable);
+type StandbyProblem = (Redactable, Redactable);
 
 /// Returns a finding for each of the job's servers except `chosen`, which is the server that `primary` is connected to.
 pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
     let mut others = spec.source.servers();
     others.retain(|server| server != chosen && server.group().is_none());
-    let answers = join_all(
-        others
-            .iter()
-            .map(|server| timeout(INSPECTION_TIME_MAX, inspect(server, spec))),
-    )
-    .await;
+    let answers = join_all(others.iter().map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec)))).await;
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
@@ -62,7 +57,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 }
 
 /// Returns a standby's executed GTID set, or an obstacle if a job could not read from that standby.
-async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<GtidSet, Obstacle> {
+async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(obstacle)?;
     let mut findings = settings::check(&mut session, spec).await.map_err(obstacle)?;
     findings.extend(super::log_coverage::check(&mut session, spec).await.map_err(obstacle)?);
@@ -84,7 +79,7 @@ async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<GtidSet, Obsta
 
 /// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
-async fn compare(primary: &mut Session, standby: &GtidSet) -> Result<(), Obstacle> {
+async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), StandbyProblem> {
     let errant = standby.subtract(&positions::executed(primary, PositionForm::Gtids).await.map_err(obstacle)?);
     if errant.is_empty() {
         return Ok(());
@@ -96,6 +91,6 @@ async fn compare(primary: &mut Session, standby: &GtidSet) -> Result<(), Obstacl
     ))
 }
 
-fn obstacle(error: Error) -> Obstacle {
+fn obstacle(error: Error) -> StandbyProblem {
     (error.message(), error.fix())
 }

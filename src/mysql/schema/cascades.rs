@@ -4,7 +4,7 @@
 //! `inspect` adds these foreign keys to each table definition, on both source and target. `tables` applies the rules when a job
 //! starts, and `mysql::stages::source_start` when it resumes. This module changes nothing.
 
-use crate::core::scope::online_tool::is_of_online_tool;
+use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::foreign_key::ForeignKey;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
@@ -31,7 +31,7 @@ pub(crate) async fn read(session: &mut Session, name: &TableName, create_sql: &s
 /// Returns an `Unsuitable` for each foreign key whose unlogged cascades the target cannot repeat. The target can repeat a cascade
 /// only if both the child table and the parent table are replicated unchanged. `is_chosen` reports whether the job selects a
 /// table.
-pub(crate) async fn unfit(
+pub(crate) async fn unsupported(
     session: &mut Session,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
@@ -39,17 +39,23 @@ pub(crate) async fn unfit(
     if tables.iter().all(|table| table.cascades.is_empty()) || !has_unlogged_cascades(session).await? {
         return Ok(Vec::new());
     }
-    Ok(unfit_among(tables.iter(), tables, is_chosen))
+    Ok(unsupported_among(tables.iter(), tables, is_chosen))
 }
 
 /// Like `unfit`, but only for `children`, and without checking whether the source logs its cascades.
-pub(crate) fn unfit_among<'a>(
+pub(crate) fn unsupported_among<'a>(
     children: impl Iterator<Item = &'a TableSchema>,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Vec<Error> {
     let each = children.flat_map(|table| table.cascades.iter().map(move |cascade| (table, cascade)));
-    let refusal = |(table, cascade)| Some(refused(table, cascade, &why_unfit(table, cascade, tables, &is_chosen)?));
+    let refusal = |(table, cascade)| {
+        Some(refused(
+            table,
+            cascade,
+            &unsupported_reason(table, cascade, tables, &is_chosen)?,
+        ))
+    };
     each.filter_map(refusal).collect()
 }
 
@@ -62,19 +68,19 @@ pub(crate) async fn check(
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Result<(), Error> {
-    let unfit = unfit(session, tables, is_chosen).await?;
+    let unfit = unsupported(session, tables, is_chosen).await?;
     unfit.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Why the target cannot repeat the cascade; `None` if it can.
-fn why_unfit(
+fn unsupported_reason(
     child: &TableSchema,
     cascade: &Cascade,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Option<String> {
     // An online schema change tool has renamed the parent table, and is about to point the foreign key at the new table.
-    if is_of_online_tool(&cascade.parent.table) && !is_chosen(&cascade.parent) {
+    if is_helper_table(&cascade.parent.table) && !is_chosen(&cascade.parent) {
         return None;
     }
     let is_whole = |map: &TableMap| map.has_all_rows() && map.columns.is_empty();

@@ -39,13 +39,13 @@ pub(crate) async fn read(
     create_sql: &str,
 ) -> Result<BTreeMap<usize, String>, Error> {
     let mut values = literals(session, columns, create_sql).await?;
-    ask_floats(session, name, columns, &mut values).await?;
+    query_floats(session, name, columns, &mut values).await?;
     Ok(encoded(columns, &values))
 }
 
 /// Like `read`, but never queries the table, which may have changed since `create_sql`. A FLOAT default that may have been
 /// rounded in `create_sql` is reported as unknown.
-pub(crate) async fn of_definition(
+pub(crate) async fn from_definition(
     session: &mut Session,
     columns: &[Column],
     create_sql: &str,
@@ -77,7 +77,7 @@ fn encoded(columns: &[Column], values: &BTreeMap<usize, Value>) -> BTreeMap<usiz
         } else if !column.is_nullable && column.kind == ColumnKind::Json {
             defaults.insert(at, JSON_NULL.to_owned());
         } else if !column.is_nullable && !column.is_generated {
-            defaults.insert(at, text(at, &nothing(&column.kind)));
+            defaults.insert(at, text(at, &implicit_default(&column.kind)));
         }
     }
     defaults
@@ -116,7 +116,7 @@ async fn convert(
 
 /// Queries the exact FLOAT defaults, because the table definition shows too few digits. The server returns all digits only if the
 /// column is nullable.
-async fn ask_floats(
+async fn query_floats(
     session: &mut Session,
     name: &TableName,
     columns: &[Column],
@@ -201,7 +201,7 @@ fn typed(kind: &ColumnKind, text: Vec<u8>) -> Value {
         #[expect(clippy::cast_possible_truncation, reason = "it was an f32 and became longer on its way")]
         K::Float => shown.parse::<f64>().ok().map(|value| Value::Float(value as f32)),
         K::Double => shown.parse().ok().map(Value::Double),
-        K::Date | K::DateTime { .. } | K::Timestamp { .. } => moment(shown),
+        K::Date | K::DateTime { .. } | K::Timestamp { .. } => date_time(shown),
         K::Time { .. } => time(shown),
         _ => None,
     };
@@ -209,7 +209,7 @@ fn typed(kind: &ColumnKind, text: Vec<u8>) -> Value {
 }
 
 /// Parses `2026-12-22`, optionally followed by ` 10:00:00.5`.
-fn moment(text: &str) -> Option<Value> {
+fn date_time(text: &str) -> Option<Value> {
     let (date, time) = text.split_once(' ').unwrap_or((text, "0:0:0"));
     let mut date = date.split('-');
     let (year, month, day) = (
@@ -249,7 +249,7 @@ fn clock(text: &str) -> Option<(u32, u8, u8, u32)> {
 }
 
 /// The implicit default of a NOT NULL column without a DEFAULT clause.
-fn nothing(kind: &ColumnKind) -> Value {
+fn implicit_default(kind: &ColumnKind) -> Value {
     use ColumnKind as K;
     match kind {
         K::Int { .. } | K::Year | K::Set { .. } => Value::Int(0),
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_become_values_of_their_columns() {
+    fn parses_defaults_by_column_type() {
         let kind = |text: &str, kind: &ColumnKind| typed(kind, text.as_bytes().to_vec());
         assert_eq!(kind("2000-00-00", &ColumnKind::Date), Value::Date(2000, 0, 0, 0, 0, 0, 0));
         assert_eq!(

@@ -44,7 +44,7 @@ const FRESH_ESTIMATES: &str = "SET SESSION information_schema_stats_expiry = 0";
 const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// Tables per query, so that their columns stay far below the size limit of a result.
-pub const TABLES_AT_ONCE: usize = 100;
+pub const TABLES_PER_BATCH: usize = 100;
 
 /// The definitions of `names`, in that order.
 ///
@@ -93,7 +93,7 @@ async fn end_printing<T>(session: &mut Session, outcome: Result<T, Error>) -> Re
 async fn print(session: &mut Session, name: &TableName) -> Result<String, Error> {
     let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
     let (_, printed) = session.first::<(Vec<u8>, Vec<u8>)>(sql).await?.ok_or_else(|| missing(name))?;
-    let sql = exact_text::in_utf8(&printed).map(|sql| session.flavor().explicit_definition(sql));
+    let sql = exact_text::escape_non_utf8(&printed).map(|sql| session.flavor().explicit_definition(sql));
     sql.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))
 }
 
@@ -104,8 +104,8 @@ pub(crate) async fn folds_names(session: &mut Session) -> Result<bool, Error> {
 
 async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
     let mut tables = Vec::with_capacity(names.len());
-    for some in names.chunks(TABLES_AT_ONCE) {
-        let mut catalogue = Catalogue::read(session, some).await?;
+    for some in names.chunks(TABLES_PER_BATCH) {
+        let mut catalogue = SchemaInfo::read(session, some).await?;
         for name in some {
             tables.push(table(session, name, &mut catalogue).await?);
         }
@@ -120,7 +120,7 @@ async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<T
 /// The connection failed, or another transient error occurred.
 pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, TableSchema>, Error> {
     let mut readable = BTreeMap::new();
-    for some in names.chunks(TABLES_AT_ONCE) {
+    for some in names.chunks(TABLES_PER_BATCH) {
         match tables(session, some).await {
             Ok(tables) => readable.extend(tables.into_iter().map(|table| (table.name.clone(), table))),
             Err(error) if error.disposition() == Disposition::Fatal => {}
@@ -134,10 +134,10 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
     set_if_known(session, FRESH_ESTIMATES).await?;
     let mut estimates = BTreeMap::new();
-    for some in names.chunks(TABLES_AT_ONCE) {
+    for some in names.chunks(TABLES_PER_BATCH) {
         let sql = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS FROM information_schema.TABLES WHERE {}",
-            of_any(some)
+            tables_condition(some)
         );
         let rows = session.rows::<(String, String, Option<u64>)>(sql).await?;
         estimates.extend(
@@ -151,10 +151,10 @@ pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result
 /// Returns the default collation of each of these tables that exists, keyed by the name as given in `names`.
 pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Option<String>>, Error> {
     let mut collations = BTreeMap::new();
-    for some in names.chunks(TABLES_AT_ONCE) {
+    for some in names.chunks(TABLES_PER_BATCH) {
         let sql = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION, @@lower_case_table_names <> 0 FROM information_schema.TABLES WHERE {}",
-            of_any(some)
+            tables_condition(some)
         );
         for (schema, table, collation, are_folded) in session.rows::<(String, String, Option<String>, bool)>(sql).await? {
             let found = TableName { schema, table };
@@ -171,7 +171,7 @@ pub async fn needed_columns(session: &mut Session, name: &TableName) -> Result<V
     let sql = format!(
         "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL \
          AND IFNULL(GENERATION_EXPRESSION, '') = '' AND EXTRA NOT LIKE '%auto_increment%'",
-        of_any(std::slice::from_ref(name))
+        tables_condition(std::slice::from_ref(name))
     );
     session.rows(sql).await
 }
@@ -185,7 +185,7 @@ pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error>
 pub async fn index_names(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS WHERE {}",
-        of_any(std::slice::from_ref(name))
+        tables_condition(std::slice::from_ref(name))
     );
     session.rows(sql).await
 }
@@ -200,18 +200,18 @@ async fn set_if_known(session: &mut Session, statement: &str) -> Result<(), Erro
 /// What information_schema reports about a set of tables. It is queried once for all of them, because each query makes the server
 /// search its catalogue.
 #[derive(Default)]
-struct Catalogue {
+struct SchemaInfo {
     /// The type and storage engine of each table.
     tables: BTreeMap<TableName, (String, Option<String>)>,
     columns: BTreeMap<TableName, Vec<Column>>,
     indexes: BTreeMap<TableName, Indexes>,
 }
 
-impl Catalogue {
+impl SchemaInfo {
     async fn read(session: &mut Session, names: &[TableName]) -> Result<Self, Error> {
         let sql = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE, ENGINE FROM information_schema.TABLES WHERE {}",
-            of_any(names)
+            tables_condition(names)
         );
         let mut catalogue = Self::default();
         for (schema, table, kind, engine) in session.rows::<(String, String, String, Option<String>)>(sql).await? {
@@ -230,7 +230,7 @@ impl Catalogue {
     }
 }
 
-async fn table(session: &mut Session, name: &TableName, catalogue: &mut Catalogue) -> Result<TableSchema, Error> {
+async fn table(session: &mut Session, name: &TableName, catalogue: &mut SchemaInfo) -> Result<TableSchema, Error> {
     check_engine(name, catalogue)?;
     let columns = catalogue.columns.remove(name).unwrap_or_default();
     let indexes = catalogue.indexes.remove(name).unwrap_or_default();
@@ -256,7 +256,7 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &mut Catalogu
     })
 }
 
-fn check_engine(name: &TableName, catalogue: &Catalogue) -> Result<(), Error> {
+fn check_engine(name: &TableName, catalogue: &SchemaInfo) -> Result<(), Error> {
     let Some((found, (kind, engine))) = catalogue.find(name) else {
         return Err(missing(name));
     };
@@ -327,7 +327,7 @@ fn missing(name: &TableName) -> Error {
 }
 
 /// Returns the `information_schema` condition that selects the rows for these tables.
-fn of_any(names: &[TableName]) -> String {
+fn tables_condition(names: &[TableName]) -> String {
     let mut by_schema: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for name in names {
         by_schema.entry(&name.schema).or_default().push(quote::text(&name.table));
@@ -349,7 +349,7 @@ const COLUMN_FIELDS: &str = "COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, E
      CHARACTER_OCTET_LENGTH, NUMERIC_PRECISION, NUMERIC_SCALE, DATETIME_PRECISION";
 
 /// One row of information_schema.COLUMNS.
-struct Described {
+struct ColumnInfo {
     data_type: String,
     column_type: String,
     octets: u64,
@@ -390,7 +390,7 @@ async fn columns_of(session: &mut Session, names: &[TableName]) -> Result<BTreeM
     let sql = format!(
         "SELECT {COLUMN_FIELDS}, TABLE_SCHEMA, TABLE_NAME \
          FROM information_schema.COLUMNS WHERE {} ORDER BY ORDINAL_POSITION",
-        of_any(names)
+        tables_condition(names)
     );
     let mut columns: BTreeMap<TableName, Vec<Column>> = BTreeMap::new();
     for mut row in session.rows::<mysql_async::Row>(sql).await? {
@@ -406,7 +406,7 @@ async fn columns_of(session: &mut Session, names: &[TableName]) -> Result<BTreeM
 }
 
 fn column(table: &TableName, row: &mut mysql_async::Row) -> Result<Column, Error> {
-    let described = Described {
+    let described = ColumnInfo {
         data_type: take::<String>(row, 1).to_lowercase(),
         column_type: take(row, 2),
         octets: take::<Option<u64>>(row, 7).unwrap_or(0),
@@ -436,14 +436,14 @@ fn column(table: &TableName, row: &mut mysql_async::Row) -> Result<Column, Error
         kind,
         is_nullable: take::<String>(row, 3) == "YES",
         is_generated: extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED"),
-        charset: word_of_server(table, take(row, 5))?,
-        collation: word_of_server(table, take(row, 6))?,
+        charset: validate_name(table, take(row, 5))?,
+        collation: validate_name(table, take(row, 6))?,
     })
 }
 
 /// Validates the name of a character set or collation. It appears unquoted in statements that write rows, so it must not allow
 /// SQL injection.
-fn word_of_server(table: &TableName, name: Option<String>) -> Result<Option<String>, Error> {
+fn validate_name(table: &TableName, name: Option<String>) -> Result<Option<String>, Error> {
     match name {
         Some(name) if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => {
             Err(Error::Unsuitable {
@@ -471,7 +471,7 @@ fn take<T: FromValue + Default>(row: &mut mysql_async::Row, at: usize) -> T {
     row.take_opt(at).and_then(Result::ok).unwrap_or_default()
 }
 
-fn kind(described: &Described) -> Option<ColumnKind> {
+fn kind(described: &ColumnInfo) -> Option<ColumnKind> {
     use ColumnKind as K;
     let unsigned = described.column_type.to_lowercase().contains("unsigned");
     let fsp = u8::try_from(described.fsp).ok()?;
@@ -541,7 +541,7 @@ async fn unique_indexes(session: &mut Session, names: &[TableName]) -> Result<BT
         "SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, COLUMN_NAME, SUB_PART IS NULL AND {} \
          FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0 AND {} ORDER BY SEQ_IN_INDEX",
         session.flavor().index_is_visible(),
-        of_any(names)
+        tables_condition(names)
     );
     type Columns = (String, String, String, Option<String>, bool);
     let mut indexes: BTreeMap<TableName, Indexes> = BTreeMap::new();
@@ -560,7 +560,7 @@ pub struct UniqueIndexNames {
 
 impl UniqueIndexNames {
     /// Returns the names of a table's unique indexes. If the server ignores the case of table names, so does this lookup.
-    pub fn of(&self, name: &TableName) -> impl Iterator<Item = &String> {
+    pub fn get(&self, name: &TableName) -> impl Iterator<Item = &String> {
         let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
         let is_it = |(found, _): &(&TableName, &Vec<String>)| self.is_folding && fold(found) == fold(name);
         let spelled_otherwise = || self.by_table.iter().find(is_it).map(|(_, names)| names);
@@ -571,7 +571,7 @@ impl UniqueIndexNames {
 /// Returns the names of the unique indexes of these tables, including the primary keys.
 pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
     let mut by_table = BTreeMap::new();
-    for some in names.chunks(TABLES_AT_ONCE) {
+    for some in names.chunks(TABLES_PER_BATCH) {
         let found = unique_indexes(session, some).await?.into_iter();
         by_table.extend(found.map(|(table, indexes)| (table, indexes.into_keys().collect())));
     }
@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn another_spelling_of_a_table_is_refused() {
+    fn table_name_case_mismatch_is_rejected() {
         let name = |schema: &str, table: &str| TableName::new(schema, table);
         assert!(check_spelling(&name("Shop", "t"), &name("Shop", "t")).is_ok());
         let error = check_spelling(&name("Shop", "T"), &name("shop", "t")).unwrap_err();
@@ -632,9 +632,9 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_character_set_cannot_end_a_statement() {
+    fn charset_name_cannot_inject_sql() {
         let name = TableName::new("s", "t");
-        let read = |word: &str| word_of_server(&name, Some(word.into()));
+        let read = |word: &str| validate_name(&name, Some(word.into()));
         assert_eq!(read("utf8mb4_0900_ai_ci").unwrap().as_deref(), Some("utf8mb4_0900_ai_ci"));
         for word in ["", "latin1 x''; DROP TABLE t; -- ", "a b"] {
             assert!(read(word).is_err(), "{word}");
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_lose_their_quotes_and_escapes() {
+    fn labels_are_unquoted_and_unescaped() {
         assert_eq!(
             definition::labels(r"enum('a','b''c','d,e','','f\\g')"),
             ["a", "b'c", "d,e", "", r"f\g"]
@@ -650,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_key_is_taken_before_any_other() {
+    fn primary_key_is_preferred() {
         let columns = [column("a", false), column("b", false)];
         let indexes = Indexes::from([
             ("A".into(), index(&[("a", true)])),
@@ -661,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unique_key_over_a_prefix_or_a_nullable_column_does_not_identify_rows() {
+    fn prefix_or_nullable_unique_key_is_unusable() {
         let columns = [column("a", false), column("b", true), column("c", false)];
         let indexes = Indexes::from([("A".into(), index(&[("a", false)])), ("B".into(), index(&[("b", true)]))]);
         assert_eq!(choose_key(&indexes, &columns), None);

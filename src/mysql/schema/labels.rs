@@ -51,12 +51,12 @@ pub(super) async fn recover(session: &mut Session, table: &TableName, column: &m
         members,
         doubtful,
     };
-    recovery.accept(recovery.ask_cte(session).await)?;
+    recovery.accept(recovery.query_cte(session).await)?;
     if !recovery.doubtful.is_empty() {
-        recovery.accept(recovery.ask_temporary_table(session).await)?;
+        recovery.accept(recovery.query_temporary_table(session).await)?;
     }
     while let Some(at) = recovery.doubtful.first().copied() {
-        recovery.accept(recovery.ask_rows(session, at).await)?;
+        recovery.accept(recovery.query_rows(session, at).await)?;
         if recovery.doubtful.contains(&at) {
             return Err(Error::Unsuitable {
                 object: format!("column {table}.{} on {}", column.name, session.address()),
@@ -113,7 +113,7 @@ impl Recovery<'_> {
 
     /// Recovers labels with a recursive CTE. The CTE's column has the same type as the table's column, so storing a number in it
     /// yields the label.
-    async fn ask_cte(&self, session: &mut Session) -> Result<Found, Error> {
+    async fn query_cte(&self, session: &mut Session) -> Result<Found, Error> {
         let sql = format!(
             "WITH RECURSIVE x (n, label) AS (SELECT -1, t.{} FROM (SELECT 1) AS one LEFT JOIN {} AS t ON FALSE \
              UNION ALL SELECT d.n, d.v FROM x, ({}) AS d WHERE x.n < 0) SELECT n, {} FROM x WHERE n >= 0",
@@ -127,7 +127,7 @@ impl Recovery<'_> {
 
     /// Recovers labels with a temporary table. Such a table is allowed under `super_read_only`, and is not written to a
     /// row-format binary log.
-    async fn ask_temporary_table(&self, session: &mut Session) -> Result<Found, Error> {
+    async fn query_temporary_table(&self, session: &mut Session) -> Result<Found, Error> {
         let scratch = quote::qualified(&self.table.schema, "#peer_labels");
         let create = format!(
             "CREATE TEMPORARY TABLE {scratch} (n INT PRIMARY KEY) SELECT 0 AS n, {} AS label FROM {} LIMIT 0",
@@ -149,7 +149,7 @@ impl Recovery<'_> {
         found
     }
 
-    async fn ask_rows(&self, session: &mut Session, at: usize) -> Result<Found, Error> {
+    async fn query_rows(&self, session: &mut Session, at: usize) -> Result<Found, Error> {
         let column = &self.column;
         let (label, condition) = if self.is_set {
             let place = format!("BIT_COUNT({column} & (~0 >> {}))", 63_usize.saturating_sub(at));

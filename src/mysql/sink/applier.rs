@@ -21,7 +21,7 @@ use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
 use crate::core::redactable::redactable;
 use crate::core::row::row_counter;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -29,10 +29,10 @@ use crate::core::stream::progress_edit::{ListEdit, ProgressEdit, Resumption};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{SchemaId, TableSchema};
-use crate::flow::byte_channel::Weighed;
+use crate::flow::byte_channel::SizedItem;
 use crate::flow::error::FlowError;
 use crate::flow::sink::meter::Committed;
-use crate::flow::sink::receiver::Arrived;
+use crate::flow::sink::receiver::ReceivedItem;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
 use crate::mysql::sink::ddl::context::DdlMode;
@@ -44,7 +44,7 @@ use crate::mysql::sink::writer::commit_queue::Work;
 use crate::mysql::sink::writer::empty_transactions::EmptyTransactions;
 
 /// Interval between progress reports while the tables of a new job are being created.
-const REPORT_TABLES_EVERY: Duration = Duration::from_millis(500);
+const REPORT_TABLES_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Applier<'a> {
@@ -63,7 +63,7 @@ pub(crate) struct Applier<'a> {
 impl<'a> Applier<'a> {
     /// Creates an applier for a stream that starts at the target's progress.
     pub(crate) fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
-        let mut grouper = Grouper::new(job.limits.now());
+        let mut grouper = Grouper::new(job.limits.group_limits());
         for (id, table) in (0..).map(SchemaId).zip(&target.progress().tables) {
             grouper.set_table(id, table.on_target().into_owned());
         }
@@ -71,7 +71,7 @@ impl<'a> Applier<'a> {
             .queue_mut()
             .set_limits(&job.limits.apply(), job.limits.in_flight_bytes());
         target.committer().set_skips(job.skips.clone());
-        target.conflict_state().set_conflict_order(job.conflict_order.clone());
+        target.conflict_state().set_conflict_order(job.resolve_request.clone());
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,
@@ -97,7 +97,7 @@ impl<'a> Applier<'a> {
                 return Err(FlowError::Completed);
             }
             self.submit_due(&items).await?;
-            let takes_items = self.takes_items();
+            let takes_items = self.accepts_items();
             let arrived = tokio::select! {
                 biased;
                 () = stop.cancelled() => {
@@ -113,7 +113,7 @@ impl<'a> Applier<'a> {
                     }
                     continue;
                 }
-                arrived = items.recv(), if takes_items => arrived.map(Weighed::into_item),
+                arrived = items.recv(), if takes_items => arrived.map(SizedItem::into_item),
                 () = self.maintenance.due() => {
                     self.maintain(self.target.queue().is_empty()).await?;
                     continue;
@@ -137,7 +137,7 @@ impl<'a> Applier<'a> {
 
     /// Returns whether to accept another item. Returns false if the group is full, if the maximum number of chunks is in flight,
     /// if an index build forbids writes, or if a copy-only job has finished its copy.
-    fn takes_items(&self) -> bool {
+    fn accepts_items(&self) -> bool {
         let is_over = self.job.ends_with_copy(self.target.progress()) && self.target.progress().has_all_rows();
         !self.is_group_full() && !self.target.is_busy() && !is_over
     }
@@ -151,17 +151,22 @@ impl<'a> Applier<'a> {
         }
     }
 
-    async fn apply(&mut self, arrived: Arrived, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
-        let Arrived { item, credit } = arrived;
+    async fn apply(
+        &mut self,
+        arrived: ReceivedItem,
+        items: &mut ItemReceiver,
+        stop: &CancellationToken,
+    ) -> Result<(), FlowError> {
+        let ReceivedItem { item, credit } = arrived;
         // The futures of rare cases are boxed, here and below, to keep this future small. It is copied for each transaction.
         match item {
             Item::Txn(part) => self.transaction(part, credit, items, stop).await,
             Item::Chunk(chunk) => Box::pin(self.chunk(chunk, credit)).await,
-            other => Box::pin(self.apply_alone(other, credit, stop)).await,
+            other => Box::pin(self.apply_serially(other, credit, stop)).await,
         }
     }
 
-    async fn apply_alone(&mut self, item: Item, credit: u64, stop: &CancellationToken) -> Result<(), FlowError> {
+    async fn apply_serially(&mut self, item: Item, credit: u64, stop: &CancellationToken) -> Result<(), FlowError> {
         self.commit_all().await?;
         self.credit += credit;
         if matches!(item, Item::Ddl(_) | Item::Scope(_)) {
@@ -190,7 +195,7 @@ impl<'a> Applier<'a> {
             Item::Scope(change) => self.change_scope(&change).await?,
             Item::Txn(_) | Item::Chunk(_) => {}
         }
-        self.give_credit();
+        self.grant_credit();
         Ok(())
     }
 
@@ -218,7 +223,7 @@ impl<'a> Applier<'a> {
         if known == Some(&table) {
             return Ok(());
         }
-        if let Some(next) = known.and_then(|known| row_counter::moved(known, &table)) {
+        if let Some(next) = known.and_then(|known| row_counter::changed_value(known, &table)) {
             return Ok(self.target.table_manager().raise_counter(&table, next).await?);
         }
         self.grouper.set_table(id, table.on_target().into_owned());
@@ -237,22 +242,22 @@ impl<'a> Applier<'a> {
             let scope = Some(Box::new(self.job.spec.scope()));
             let mut starting = std::pin::pin!(self.target.start(Progress { tables, scope, ..first }, copy));
             loop {
-                meter.works_on(Some(format!("{} of {of} tables created", made.load(Ordering::Relaxed))));
+                meter.set_activity(Some(format!("{} of {of} tables created", made.load(Ordering::Relaxed))));
                 tokio::select! {
                     started = &mut starting => break started,
-                    () = sleep(REPORT_TABLES_EVERY) => {}
+                    () = sleep(REPORT_TABLES_INTERVAL) => {}
                 }
             }
         };
-        meter.works_on(None);
+        meter.set_activity(None);
         let seq = seq?;
         self.target.clear_tables(stop).await?;
         self.find_row_event_tables().await?;
         let (first, meter) = (self.target.progress(), self.report.meter());
-        meter.began_at(&first.source_uuid);
+        meter.set_first_source(&first.source_uuid);
         meter.started(first.executed.gtids(), &first.copy);
         self.report_scope();
-        self.report_commit(seq, &GtidSet::default(), 0, 0, None);
+        self.report_commit(seq, &TransactionSet::default(), 0, 0, None);
         Ok(())
     }
 
@@ -260,7 +265,7 @@ impl<'a> Applier<'a> {
         self.commit_empty().await?;
         let seq = self.target.table_manager().reset(id).await?;
         self.report_copy(id);
-        self.report_commit(seq, &GtidSet::default(), 0, 0, None);
+        self.report_commit(seq, &TransactionSet::default(), 0, 0, None);
         Ok(())
     }
 
@@ -279,10 +284,10 @@ impl<'a> Applier<'a> {
     }
 
     /// Adopts the job's current conflict policy.
-    async fn follow_policy(&mut self) -> Result<(), FlowError> {
-        let were_needed = self.target.tables().needs_whole_images();
+    async fn refresh_policy(&mut self) -> Result<(), FlowError> {
+        let were_needed = self.target.tables().needs_full_images();
         self.target.tables().set_policy(self.job.limits.conflict_policy());
-        if self.target.tables().needs_whole_images() && !were_needed {
+        if self.target.tables().needs_full_images() && !were_needed {
             self.complete_all().await?;
             return Err(FlowError::Ended {
                 while_: "rows were arriving with minimal images, but the new conflict policy needs full images",
@@ -301,8 +306,8 @@ impl<'a> Applier<'a> {
         items: &mut ItemReceiver,
         stop: &CancellationToken,
     ) -> Result<(), FlowError> {
-        self.grouper.set_limits(self.job.limits.now());
-        self.follow_policy().await?;
+        self.grouper.set_limits(self.job.limits.group_limits());
+        self.refresh_policy().await?;
         if let Some(acknowledged) = &first.acknowledged {
             Box::pin(self.target.resolver().follow_local_writes(self.job, acknowledged)).await?;
         }
@@ -314,12 +319,12 @@ impl<'a> Applier<'a> {
                 self.credit += credit;
                 self.push(first)?;
                 let group = self.grouper.take();
-                self.keep_empty(group);
+                self.defer_empty(group);
                 return Ok(());
             }
             self.complete_all().await?;
         }
-        self.separate(&first).await?;
+        self.split_group_before(&first).await?;
         if !is_whole {
             // Commit the work in flight first. This transaction may turn out to be large, and that work would not be polled while
             // the parts arrive.
@@ -362,7 +367,7 @@ impl<'a> Applier<'a> {
     async fn next_part(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<Option<TxnPart>, FlowError> {
         // Return flow-control credit early, which is safe because the group has its own size limit. Otherwise incompressible rows
         // could exhaust the flow-control window before they fill a group, and the next part would never arrive.
-        self.give_credit();
+        self.grant_credit();
         loop {
             let arrived = tokio::select! {
                 biased;
@@ -374,7 +379,7 @@ impl<'a> Applier<'a> {
                 }
             };
             let Some(arrived) = arrived else { return Ok(None) };
-            let Arrived { item, credit } = arrived.into_item();
+            let ReceivedItem { item, credit } = arrived.into_item();
             self.credit += credit;
             return match item {
                 Item::Txn(part) => Ok(Some(part)),
@@ -397,8 +402,8 @@ impl<'a> Applier<'a> {
                 let gtid = part.parts.last().map(|part| part.gtid.to_string());
                 meter.written(&part, self.grouper.tables());
                 self.target.large().submit(Arc::new(part)).await?;
-                meter.large(gtid.map(|gtid| LargeTransaction { gtid, rows, bytes }));
-                self.give_credit();
+                meter.set_large_transaction(gtid.map(|gtid| LargeTransaction { gtid, rows, bytes }));
+                self.grant_credit();
             }
             if !self.grouper.is_inside_transaction() {
                 let mut last = self.grouper.take();
@@ -406,13 +411,13 @@ impl<'a> Applier<'a> {
                 rows += last.changes;
                 let last = Arc::new(last);
                 let seq = self.target.large().commit(Arc::clone(&last)).await?;
-                meter.large(None);
+                meter.set_large_transaction(None);
                 self.report_group(seq, &last, rows);
-                self.give_credit();
+                self.grant_credit();
                 return Ok(());
             }
             let Some(part) = self.next_part(items, stop).await? else {
-                meter.large(None);
+                meter.set_large_transaction(None);
                 self.grouper.abandon();
                 return Ok(self.target.large().abort().await?);
             };
@@ -424,8 +429,8 @@ impl<'a> Applier<'a> {
     }
 
     /// Ends the current group if the transaction that begins with `first` cannot be added to that group.
-    async fn separate(&mut self, first: &TxnPart) -> Result<(), FlowError> {
-        if self.grouper.takes(first) {
+    async fn split_group_before(&mut self, first: &TxnPart) -> Result<(), FlowError> {
+        if self.grouper.accepts(first) {
             return Ok(());
         }
         if self.target.may_submit_groups() && self.target.queue().has_room() {
@@ -467,7 +472,7 @@ impl<'a> Applier<'a> {
     async fn submit_work(&mut self, work: Work) -> Result<(), FlowError> {
         let limits = &self.job.limits;
         self.target.queue_mut().set_limits(&limits.apply(), limits.in_flight_bytes());
-        self.give_credit();
+        self.grant_credit();
         while !Box::pin(self.target.reserve_connection()).await? {
             self.complete_all().await?;
         }
@@ -484,7 +489,7 @@ impl<'a> Applier<'a> {
             Box::pin(self.read_local_writes()).await?;
             let seq = Box::pin(self.target.apply_group(&group)).await?;
             self.report_group(seq, &group, group.changes);
-            self.give_credit();
+            self.grant_credit();
         }
         Ok(())
     }
@@ -493,7 +498,7 @@ impl<'a> Applier<'a> {
     /// while it holds row locks, and reading ahead here keeps that second wait short.
     async fn read_local_writes(&mut self) -> Result<(), FlowError> {
         if let Some(reading) = self.target.resolver().local_writes_caught_up().await? {
-            self.beside(reading).await?;
+            self.with_heartbeats(reading).await?;
         }
         Ok(())
     }
@@ -502,7 +507,7 @@ impl<'a> Applier<'a> {
     fn take_group(&mut self) -> Option<Group> {
         let mut group = self.grouper.take();
         if group.is_progress_only() {
-            self.keep_empty(group);
+            self.defer_empty(group);
             return None;
         }
         self.empty.join(&mut group);
@@ -510,18 +515,18 @@ impl<'a> Applier<'a> {
     }
 
     /// Defers a group that has no rows to write until a later commit.
-    fn keep_empty(&mut self, group: Group) {
-        self.report.meter().empty(count(group.transactions), &group.added);
+    fn defer_empty(&mut self, group: Group) {
+        self.report.meter().record_empty(count(group.transactions), &group.added);
         self.empty.add(group);
-        self.give_credit();
+        self.grant_credit();
     }
 
     /// Commits the progress of empty transactions. Nothing may be in flight.
     async fn commit_empty(&mut self) -> Result<(), FlowError> {
         if let Some(group) = self.empty.take() {
             let seq = Box::pin(self.target.apply_group(&group)).await?;
-            self.report_commit(seq, &GtidSet::default(), 0, 0, Some(&group.position));
-            self.give_credit();
+            self.report_commit(seq, &TransactionSet::default(), 0, 0, Some(&group.position));
+            self.grant_credit();
         }
         Ok(())
     }
@@ -550,7 +555,7 @@ impl<'a> Applier<'a> {
                 Work::Group(group) => self.report_group(completed.seq, group, group.changes),
                 Work::Chunk(chunk, _) => self.report_chunk(completed.seq, chunk),
             }
-            self.give_credit();
+            self.grant_credit();
         }
         Ok(())
     }
@@ -562,21 +567,21 @@ impl<'a> Applier<'a> {
             self.commit_all().await?;
         }
         self.credit += credit;
-        self.follow_policy().await?;
+        self.refresh_policy().await?;
         let ends_staging = chunk.is_last && self.target.committer().committed().table(chunk.table)?.state.is_staged;
         if !ends_staging && self.target.may_submit_chunk(&chunk, self.empty.group()) {
             let work = Work::Chunk(chunk, self.empty.take());
             return self.submit_work(work).await;
         }
         self.complete_all().await?;
-        // Empty transactions are committed before the chunk; `CommitQueue::apply_one_by_one` explains why.
+        // Empty transactions are committed before the chunk; `CommitQueue::apply_serially` explains why.
         self.commit_empty().await?;
         let seq = self.target.apply_chunk(&chunk).await?;
         if ends_staging {
             self.swap_staged_tables().await?;
         }
         self.report_chunk(seq.max(self.target.progress().seq), &chunk);
-        self.give_credit();
+        self.grant_credit();
         Ok(())
     }
 
@@ -592,14 +597,15 @@ impl<'a> Applier<'a> {
             else {
                 return Ok(());
             };
-            let (mut table, mut edit) = (progress.tables[at].clone(), ProgressEdit::of(progress));
+            let (mut table, mut edit) = (progress.tables[at].clone(), ProgressEdit::new(progress));
             let live = table.target_name().clone();
             table.state.is_staged = false;
             edit.tables.set(&progress.tables, Some(at), table);
             self.target.close_spare_connections().await?;
             let owner = self.target.committer().owner();
             let (meta, mut session) = (owner.meta().clone(), owner.connect_for_schema_change().await?);
-            self.beside(Box::pin(staging::swap(&mut session, &meta, &live))).await??;
+            self.with_heartbeats(Box::pin(staging::swap(&mut session, &meta, &live)))
+                .await??;
             let committer = self.target.committer();
             let mut next = committer.committed().next();
             next.edit = Some(Box::new(edit));
@@ -660,8 +666,8 @@ impl<'a> Applier<'a> {
         self.target.clear_tables(stop).await?;
         self.refresh_tables(&Vec::from_iter(tables.changed().map(|(at, _)| at)))
             .await?;
-        self.report.meter().works_on(None);
-        let mut added = GtidSet::default();
+        self.report.meter().set_activity(None);
+        let mut added = TransactionSet::default();
         if self.target.progress().executed.contains(&ddl.gtid) {
             added.add(&ddl.gtid);
         }
@@ -685,12 +691,14 @@ impl<'a> Applier<'a> {
         self.commit_empty().await?;
         // Tables that leave the job get their deferred indexes now, because nothing would build them later. A table that is
         // copied again gets its indexes after the new copy, unless the index build is already due.
-        let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.concerns(&row.table);
+        let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.affects(&row.table);
         self.build_indexes(&is_needed).await?;
         let seq = self.target.change_scope(change).await?;
-        self.report.meter().started(&GtidSet::default(), &self.target.progress().copy);
+        self.report
+            .meter()
+            .started(&TransactionSet::default(), &self.target.progress().copy);
         self.report_scope();
-        self.report_commit(seq, &GtidSet::default(), 0, 0, None);
+        self.report_commit(seq, &TransactionSet::default(), 0, 0, None);
         Ok(())
     }
 
@@ -701,7 +709,7 @@ impl<'a> Applier<'a> {
     /// Waits until all indexes have been built for the tables that `is_needed` selects.
     async fn build_indexes(&mut self, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<(), FlowError> {
         while let Some(mut build) = self.target.build_before(is_needed).await? {
-            self.beside(build.ended()).await?;
+            self.with_heartbeats(build.ended()).await?;
             let indexed = build.commit(self.target.committer()).await?;
             self.report_indexed(indexed);
         }
@@ -738,7 +746,7 @@ impl<'a> Applier<'a> {
         mode: DdlMode,
         needs_approval: bool,
     ) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
-        self.report.meter().runs_statement(ddl.headline());
+        self.report.meter().start_statement(ddl.headline());
         let request = DdlRequest {
             mode,
             needs_approval,
@@ -747,15 +755,15 @@ impl<'a> Applier<'a> {
         let mut run = Box::pin(DdlRun::begin(
             ddl,
             request,
-            self.job.spec.scope().wanted(),
+            self.job.spec.scope().selector(),
             self.target.tables().protected().clone(),
             self.target.committer(),
         ))
         .await?;
-        let mut outcome = self.beside(run.plan()).await?;
+        let mut outcome = self.with_heartbeats(run.plan()).await?;
         if outcome.is_ok() {
             run.record_intent(self.target.committer()).await?;
-            outcome = self.beside(run.run()).await?;
+            outcome = self.with_heartbeats(run.run()).await?;
         }
         if let Err(error) = outcome {
             run.record_failure(&error, self.target.committer()).await?;
@@ -766,7 +774,7 @@ impl<'a> Applier<'a> {
 
     /// Waits for `work`, which runs on a separate session and may take hours. Meanwhile, keeps the owner's other sessions alive
     /// and sends heartbeats.
-    async fn beside<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FlowError> {
+    async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FlowError> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -784,8 +792,8 @@ impl<'a> Applier<'a> {
         Ok(Box::pin(self.maintenance.run(self.target, self.report.meter(), is_between)).await?)
     }
 
-    fn give_credit(&mut self) {
-        self.report.give_credit(std::mem::take(&mut self.credit));
+    fn grant_credit(&mut self) {
+        self.report.grant_credit(std::mem::take(&mut self.credit));
     }
 
     fn report_group(&mut self, seq: Seq, group: &Group, rows: u64) {
@@ -795,7 +803,7 @@ impl<'a> Applier<'a> {
 
     fn report_chunk(&mut self, seq: Seq, chunk: &Chunk) {
         self.report_copy(chunk.table);
-        self.report_commit(seq, &GtidSet::default(), 0, chunk.rows.len() as u64, None);
+        self.report_commit(seq, &TransactionSet::default(), 0, chunk.rows.len() as u64, None);
     }
 
     fn report_copy(&self, id: SchemaId) {
@@ -808,11 +816,18 @@ impl<'a> Applier<'a> {
     fn report_indexed(&mut self, table: Option<CopyRow>) {
         if let Some(row) = table {
             self.report.meter().copied(&row);
-            self.report_commit(self.target.progress().seq, &GtidSet::default(), 0, 0, None);
+            self.report_commit(self.target.progress().seq, &TransactionSet::default(), 0, 0, None);
         }
     }
 
-    fn report_commit(&mut self, seq: Seq, added: &GtidSet, transactions: usize, rows: u64, position: Option<&BinlogPosition>) {
+    fn report_commit(
+        &mut self,
+        seq: Seq,
+        added: &TransactionSet,
+        transactions: usize,
+        rows: u64,
+        position: Option<&BinlogPosition>,
+    ) {
         self.report.meter().conflicts(self.target.conflicts());
         self.report.meter().committed(Committed {
             seq,

@@ -8,7 +8,7 @@ use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::job::skip::Skips;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
@@ -18,7 +18,7 @@ use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
-use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, front_mark};
+use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, origin_mark};
 use crate::mysql::sink::ownership::progress_store;
 use crate::mysql::sink::target_tables::unknown_table;
 
@@ -30,7 +30,7 @@ pub(crate) struct NextProgress {
     pub position: BinlogPosition,
     /// The servers that the rows passed through before they reached the source.
     origin: Origin,
-    acknowledged: Option<GtidSet>,
+    acknowledged: Option<TransactionSet>,
     /// The copy progress row that this commit changes, with its index; `None` if no such row changes.
     pub copied: Option<(usize, CopyRow)>,
     /// The changes to tables, copy rows and catalog that a schema change makes.
@@ -204,7 +204,7 @@ impl CommittedProgress {
         self.refresh_has_notes();
     }
 
-    pub(crate) fn is_skipped(&self, gtid: &Gtid) -> bool {
+    pub(crate) fn is_skipped(&self, gtid: &TransactionId) -> bool {
         !self.skips.is_empty() && self.skips.contains_key(&gtid.to_string())
     }
 
@@ -215,29 +215,31 @@ impl CommittedProgress {
     }
 
     /// Returns whether committing any of these transactions also writes skip or conflict records.
-    pub(crate) fn has_notes_on(&self, transactions: &GtidSet) -> bool {
+    pub(crate) fn has_notes_on(&self, transactions: &TransactionSet) -> bool {
         self.has_notes && self.noted().any(|gtid| transactions.contains(&gtid))
     }
 
     /// The transactions that an operator skipped, and those that caused the job to pause.
-    fn noted(&self) -> impl Iterator<Item = Gtid> {
+    fn noted(&self) -> impl Iterator<Item = TransactionId> {
         let paused = self.conflicts.paused.iter().map(|(text, _)| text);
-        paused.chain(self.skips.keys()).filter_map(|text| Gtid::parse(text).ok())
+        paused
+            .chain(self.skips.keys())
+            .filter_map(|text| TransactionId::parse(text).ok())
     }
 
     fn refresh_has_notes(&mut self) {
-        let is_to_come = |gtid: Gtid| !self.progress.executed.contains(&gtid);
+        let is_to_come = |gtid: TransactionId| !self.progress.executed.contains(&gtid);
         let has_notes = self.noted().any(is_to_come);
         self.has_notes = has_notes;
     }
 
     /// Returns the statements that write the origin mark, which must run first in any transaction that changes rows. Returns
     /// `None` if the job has no loop guard.
-    pub(crate) fn front_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
+    pub(crate) fn origin_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
         let origin = || next.origin.through(&self.progress.source_uuid);
         owner
             .has_loop_guard()
-            .then(|| front_mark(owner.meta(), owner.job(), &origin()))
+            .then(|| origin_mark(owner.meta(), owner.job(), &origin()))
     }
 
     pub(crate) fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
@@ -289,7 +291,7 @@ impl CommittedProgress {
 
     fn notes(&self, owner: &Owner, mut conflicts: RecordedConflicts, next: &NextProgress) -> (Vec<String>, RecordedConflicts) {
         let joins = |text: &String| {
-            let gtid = Gtid::parse(text).ok()?;
+            let gtid = TransactionId::parse(text).ok()?;
             (next.executed.contains(&gtid) && !self.progress.executed.contains(&gtid)).then_some(gtid)
         };
         let (meta, job) = (owner.meta(), owner.job());

@@ -18,15 +18,15 @@ use crate::mysql::sink::rows::statement::CheckedStatement;
 
 /// Number of attempts for a transaction that is blocked by locks. Each attempt waits 2 s. A longer block is assumed to need an
 /// operator's attention.
-pub(super) const LOCK_TRIES: u32 = 5;
+pub(super) const LOCK_ATTEMPTS: u32 = 5;
 /// Interval between heartbeats during long work. Other peers may take over the job after 3 s without a heartbeat.
-pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a transaction writes to peer's own tables.
 #[derive(Debug)]
 pub(crate) struct CommitFrame {
     /// The origin mark, which runs before the transaction's rows; `None` if the job has no loop guard.
-    pub front_mark: Option<String>,
+    pub origin_mark: Option<String>,
     /// The statements that run after the transaction's rows.
     pub inside: Vec<String>,
     /// The last statement before the COMMIT.
@@ -85,7 +85,7 @@ impl Committer {
 
     /// Sends a heartbeat if one is due. Called during long-running work, when the applier cannot run its periodic maintenance.
     pub(super) async fn keep_alive(&mut self) -> Result<(), Error> {
-        if self.heartbeat_at.elapsed() >= HEARTBEAT_EVERY {
+        if self.heartbeat_at.elapsed() >= HEARTBEAT_INTERVAL {
             self.heartbeat_at = Instant::now();
             self.owner.send_heartbeat().await?;
         }
@@ -96,7 +96,7 @@ impl Committer {
     pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
         let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
         CommitFrame {
-            front_mark: self.progress.front_mark(&self.owner, next),
+            origin_mark: self.progress.origin_mark(&self.owner, next),
             inside,
             progress: self.owner.progress_statement(&self.progress.row(next, commit_us)),
         }
@@ -110,7 +110,7 @@ impl Committer {
 
     /// If the job has a loop guard, writes the origin mark at the start of the transaction.
     pub(crate) async fn write_origin_mark(&mut self, next: &NextProgress) -> Result<(), Error> {
-        match self.progress.front_mark(&self.owner, next) {
+        match self.progress.origin_mark(&self.owner, next) {
             Some(mark) => self.session.session().execute(mark).await.map(drop),
             None => Ok(()),
         }
@@ -145,7 +145,7 @@ impl Committer {
             }
             match self.session.commit(statements, &inside, &progress).await {
                 Ok(()) => return Ok(self.progress.commit(next, conflicts)),
-                Err(failure) if tries < LOCK_TRIES && failure.error().is_some_and(Error::is_lock_conflict) => {}
+                Err(failure) if tries < LOCK_ATTEMPTS && failure.error().is_some_and(Error::is_lock_conflict) => {}
                 Err(failure) => return Err(failure),
             }
         }

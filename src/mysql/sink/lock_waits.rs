@@ -17,12 +17,12 @@ use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::registered_session::blocked_commit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a query. The server itself aborts the query after half this time.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive polls that must find no lock holder before the reported holder is cleared. One poll is not enough,
 /// because a row statement times out after 2 s and is not waiting until it is retried.
 const MISSES_MAX: u32 = 3;
@@ -103,14 +103,14 @@ impl LockWatch<'_> {
     async fn find(&mut self, meter: &SinkMeter) -> Result<Option<LockWait>, Error> {
         if self.session.is_none() {
             let mut session = Session::connect(&self.spec.endpoint).await?;
-            session.set_call_limit(ANSWER_LIMIT);
+            session.set_call_limit(RESPONSE_TIMEOUT);
             self.session = Some(session);
         }
         let Some(session) = &mut self.session else { return Ok(None) };
         let own = format!(
             "SELECT connection_id FROM {} WHERE {}",
             Meta::new(&self.spec.meta_schema).table("session"),
-            of_job(self.job)
+            job_condition(self.job)
         );
         let own: Vec<String> = session.rows::<u64>(own).await?.iter().map(ToString::to_string).collect();
         if own.is_empty() {
@@ -126,10 +126,10 @@ impl LockWatch<'_> {
             vec![oldest_transaction(&own)]
         };
         for sql in questions {
-            match session.first::<Found>(sql).await {
+            match session.first::<HolderRow>(sql).await {
                 Ok(None) => {}
                 Ok(Some(found)) => return Ok(Some(wait(found, is_instrumented))),
-                Err(error) if error.is_missing_right() => return Ok(Some(hidden(session, is_instrumented).await?)),
+                Err(error) if error.is_missing_privilege() => return Ok(Some(unknown_holder(session, is_instrumented).await?)),
                 Err(error) => return Err(error),
             }
         }
@@ -155,7 +155,7 @@ fn row_lock(own: &str) -> String {
          JOIN performance_schema.threads holder ON holder.THREAD_ID = wait.BLOCKING_THREAD_ID \
          WHERE own.PROCESSLIST_ID IN ({own}) AND holder.PROCESSLIST_ID NOT IN ({own}) \
          ORDER BY holder.PROCESSLIST_TIME DESC LIMIT 1",
-        ANSWER_LIMIT.as_millis() / 2
+        RESPONSE_TIMEOUT.as_millis() / 2
     )
 }
 
@@ -171,7 +171,7 @@ fn metadata_lock(own: &str) -> String {
          JOIN performance_schema.threads holder ON holder.THREAD_ID = held.OWNER_THREAD_ID \
          WHERE wait.LOCK_STATUS = 'PENDING' AND own.PROCESSLIST_ID IN ({own}) AND holder.PROCESSLIST_ID NOT IN ({own}) \
          ORDER BY held.LOCK_TYPE IN ('INTENTION_EXCLUSIVE', 'SHARED_READ', 'SHARED_WRITE'), holder.PROCESSLIST_TIME DESC LIMIT 1",
-        ANSWER_LIMIT.as_millis() / 2
+        RESPONSE_TIMEOUT.as_millis() / 2
     )
 }
 
@@ -186,14 +186,14 @@ fn oldest_transaction(own: &str) -> String {
          EXISTS (SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id IN ({own}) AND trx_state = 'LOCK WAIT') OR \
          EXISTS (SELECT 1 FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND STATE LIKE 'Waiting for % lock')) \
          ORDER BY open.trx_started LIMIT 1",
-        ANSWER_LIMIT.as_millis() / 2
+        RESPONSE_TIMEOUT.as_millis() / 2
     )
 }
 
 /// Session id, user, host, command, seconds in that command, and first word of the statement.
-type Found = (u64, String, String, String, u64, String);
+type HolderRow = (u64, String, String, String, u64, String);
 
-fn wait((session, user, host, command, seconds, verb): Found, is_certain: bool) -> LockWait {
+fn wait((session, user, host, command, seconds, verb): HolderRow, is_certain: bool) -> LockWait {
     let state = match (command.as_str(), verb.as_str()) {
         ("Sleep", _) => "idle in a transaction".to_owned(),
         (_, "") => format!("busy with {command}"),
@@ -212,7 +212,7 @@ fn wait((session, user, host, command, seconds, verb): Found, is_certain: bool) 
 }
 
 /// Returns a lock wait without a holder, for an account that lacks the privilege to see lock holders. The fix is the GRANT.
-async fn hidden(session: &mut Session, is_instrumented: bool) -> Result<LockWait, Error> {
+async fn unknown_holder(session: &mut Session, is_instrumented: bool) -> Result<LockWait, Error> {
     let account: String = session.first("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
     let right = if is_instrumented {
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_holder_of_a_lock_is_described_by_what_it_does_and_not_by_its_data() {
+    fn lock_holder_description_omits_row_data() {
         let state = |command: &str, verb: &str| {
             let found = wait((7, "app".into(), "10.0.0.7".into(), command.into(), 300, verb.into()), true);
             let holder = found.holder.expect("it is visible");

@@ -12,11 +12,11 @@ use crate::mysql::sink::target::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks that the connections of an idle job still work.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between heartbeats while nothing is committed. Other peers may take over the job after 3 s without a heartbeat.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between checks for newly created triggers (a guess). Each check is one query.
-const TRIGGERS_EVERY: Duration = Duration::from_secs(15);
+const TRIGGERS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Maintenance {
@@ -57,15 +57,15 @@ impl Maintenance {
     pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
         let now = Instant::now();
         self.due_at = now + POLL_INTERVAL;
-        if now - self.pinged_at >= PING_EVERY {
+        if now - self.pinged_at >= PING_INTERVAL {
             target.ping().await?;
             self.pinged_at = now;
         }
-        if is_between && now - self.triggers_at >= TRIGGERS_EVERY {
+        if is_between && now - self.triggers_at >= TRIGGERS_INTERVAL {
             target.table_manager().check_triggers().await?;
             self.triggers_at = now;
         }
-        if now - self.heartbeat_at >= HEARTBEAT_EVERY && meter.is_source_healthy() {
+        if now - self.heartbeat_at >= HEARTBEAT_INTERVAL && meter.is_source_healthy() {
             target.committer().owner().send_heartbeat().await?;
             self.heartbeat_at = now;
         }

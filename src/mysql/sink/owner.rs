@@ -12,7 +12,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::fence;
-use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
 use crate::mysql::sink::ownership::progress_store::heartbeat_statement;
 use crate::mysql::sink::ownership::registered_session;
@@ -27,7 +27,7 @@ pub struct Owner {
     meta: Meta,
     job: JobId,
     epoch: Epoch,
-    deaths_before: u32,
+    previous_crashes: u32,
     endpoint: DatabaseSpec,
     has_loop_guard: bool,
     /// The origin that the sessions attach to their DDL statements. It is the local origin if the job has no loop guard.
@@ -42,13 +42,13 @@ impl Owner {
         fence::prepare_control(&mut control).await?;
         meta.ensure(&mut control).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
-        let deaths_before = fence::deaths(&mut control, &meta, &request.job).await?;
+        let previous_crashes = fence::deaths(&mut control, &meta, &request.job).await?;
         Ok(Self {
             control,
             meta,
             job: request.job.clone(),
             epoch,
-            deaths_before,
+            previous_crashes,
             endpoint: spec.endpoint.clone(),
             has_loop_guard: spec.has_loop_guard,
             origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
@@ -60,8 +60,8 @@ impl Owner {
     }
 
     /// Returns how many consecutive previous owners died right after taking the job.
-    pub(crate) fn deaths_before(&self) -> u32 {
-        self.deaths_before
+    pub(crate) fn previous_crashes(&self) -> u32 {
+        self.previous_crashes
     }
 
     pub(crate) fn job(&self) -> &JobId {
@@ -162,7 +162,7 @@ impl Owner {
     pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
         match failure {
             GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => {
-                match fence::lost(&mut self.control, &self.meta, &self.job, self.epoch).await {
+                match fence::rejection_cause(&mut self.control, &self.meta, &self.job, self.epoch).await {
                     Ok(lost) | Err(lost) => lost,
                 }
             }
@@ -170,7 +170,7 @@ impl Owner {
             GroupFailure::Statement {
                 at, error: Some(error), ..
             } => match statements.get(at) {
-                Some(statement) => error.about_table(&statement.table.schema.name),
+                Some(statement) => error.with_table(&statement.table.schema.name),
                 None => error,
             },
             GroupFailure::Statement { at, found, .. } => {
@@ -191,13 +191,13 @@ impl Owner {
             "UPDATE {} SET source_epoch = {next}, source_peer_id = {} WHERE {} AND epoch = {}",
             self.meta.table("fence"),
             quote::text(&source.0),
-            of_job(&self.job),
+            job_condition(&self.job),
             self.epoch
         );
         if self.control.execute(sql).await? == 1 {
             return Ok(next);
         }
-        Err(fence::lost(&mut self.control, &self.meta, &self.job, self.epoch).await?)
+        Err(fence::rejection_cause(&mut self.control, &self.meta, &self.job, self.epoch).await?)
     }
 
     pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {

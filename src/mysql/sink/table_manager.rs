@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::core::apply::group::Group;
-use crate::core::copy::late_index::late;
+use crate::core::copy::late_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
 use crate::core::stream::item::CopyPlan;
@@ -43,7 +43,7 @@ impl<'a> TableManager<'a> {
     /// Registers the tables in the committed progress again.
     pub(crate) async fn register_tables(&mut self) -> Result<(), Error> {
         let (owner, _, progress) = self.committer.split();
-        self.tables.name_all(owner, &progress.get().tables).await
+        self.tables.register_all(owner, &progress.get().tables).await
     }
 
     /// Rereads the target's definitions of the tables with these numbers, after they changed.
@@ -69,8 +69,8 @@ impl<'a> TableManager<'a> {
 
     /// Sets the connection up for row events if any table uses them. Call it between transactions.
     pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
-        if self.tables.has_row_events() && !self.committer.session().takes_row_events().await? {
-            self.tables.give_up_row_events();
+        if self.tables.has_row_events() && !self.committer.session().accepts_row_events().await? {
+            self.tables.disable_row_events();
         }
         Ok(())
     }
@@ -94,10 +94,10 @@ impl<'a> TableManager<'a> {
         session.session().set_origin(owner.origin().clone());
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         for name in &names {
-            self.tables.protected().allow(name).map_err(Error::unsuitable)?;
+            self.tables.protected().check_writable(name).map_err(Error::unsuitable)?;
         }
-        triggers::require_right(owner, &names).await?;
-        ddl_session::take_all_definitions(session.session()).await?;
+        triggers::require_privilege(owner, &names).await?;
+        ddl_session::relax_checks(session.session()).await?;
         let prepared = self.create_tables(tables, copy, created).await;
         self.committer.session().session().execute(STRICT).await?;
         let prepared = prepared?;
@@ -106,9 +106,9 @@ impl<'a> TableManager<'a> {
             let at = plan.table.0 as usize;
             let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
             Ok(CopyRow {
-                lacks_indexes: prepared[at].is_new && !late(&table.on_target(), plan.rows_estimate).is_empty(),
+                lacks_indexes: prepared[at].is_new && !deferred_indexes(&table.on_target(), plan.rows_estimate).is_empty(),
                 old_rows: prepared[at].old_rows,
-                ..CopyRow::begun(table.name.clone(), plan.rows_estimate)
+                ..CopyRow::started(table.name.clone(), plan.rows_estimate)
             })
         };
         let copy = copy.iter().map(copy_row).collect::<Result<Vec<_>, Error>>()?;
@@ -190,7 +190,7 @@ impl<'a> TableManager<'a> {
         let source = progress.table(id)?.clone();
         let other = shared::other_owner(owner.control(), &meta, &job, &progress.get().tables, &source).await?;
         if let Some(other) = other {
-            return Err(shared::no_reset(&source, &other));
+            return Err(shared::reset_refused(&source, &other));
         }
         let (mut next, at) = (progress.next(), progress.copy_at(id)?);
         let row = CopyRow {
@@ -202,7 +202,7 @@ impl<'a> TableManager<'a> {
         next.copied = Some((at, row));
         let written = quote::table(self.tables.get(id)?.sql.name());
         let emptied = match self.committer.write_origin_mark(&next).await {
-            Ok(()) => self.committer.session().empty(&written).await,
+            Ok(()) => self.committer.session().delete_all(&written).await,
             Err(error) => Err(error),
         };
         if let Err(error) = emptied {

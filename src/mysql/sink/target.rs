@@ -73,7 +73,7 @@ impl Target {
             let session = owner.connect().await?;
             let meta = owner.meta().clone();
             let mut tables = TargetTables::new(meta.protected(owner.control()).await?, spec);
-            tables.name_all(&mut owner, &progress.get().tables).await?;
+            tables.register_all(&mut owner, &progress.get().tables).await?;
             Ok((progress, session, tables))
         };
         match opening.await {
@@ -165,28 +165,28 @@ impl Target {
 
     /// Commits a group of whole transactions. Nothing may be in flight.
     pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
-        self.queue.group_went_alone();
+        self.queue.count_serial_group();
         self.writer().apply_group(group).await
     }
 
     /// Commits a chunk of the copy. Nothing may be in flight.
     pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
-        self.queue.chunk_went_alone();
+        self.queue.count_serial_chunk();
         self.writer().apply_chunk(chunk).await
     }
 
     /// Returns whether groups may run in parallel. They may not after recent parallel commits failed, while an upcoming commit
     /// must write skip or conflict records, or if the job has a `reverse_job`.
     pub fn may_submit_groups(&self) -> bool {
-        !self.queue.is_cautious() && !self.committer.committed().has_notes() && !self.conflicts.is_paired()
+        !self.queue.groups_are_serial() && !self.committer.committed().has_notes() && !self.conflicts.is_paired()
     }
 
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
     /// failures, or if one of those transactions was skipped or paused the job. Also false for a chunk that replaces old
     /// rows, because two such chunks would wait for each other's locks.
     pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
-        !self.queue.is_cautious_with_chunks()
-            && !self.committer.committed().old_rows(chunk).are_met()
+        !self.queue.chunks_are_serial()
+            && !self.committer.committed().old_rows(chunk).are_present()
             && !before.is_some_and(|before| self.committer.committed().has_notes_on(&before.added))
     }
 
@@ -255,7 +255,7 @@ impl Sink for Target {
     type Ownership = Ownership;
 
     fn ownership(spec: &MysqlSink) -> Ownership {
-        Ownership::of(spec)
+        Ownership::new(spec)
     }
 
     async fn examine(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
@@ -293,8 +293,8 @@ impl Sink for Target {
         self.committer.committed().conflicts().last
     }
 
-    fn deaths_before(&self) -> u32 {
-        self.committer.owner_ref().deaths_before()
+    fn previous_crashes(&self) -> u32 {
+        self.committer.owner_ref().previous_crashes()
     }
 
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
@@ -308,19 +308,19 @@ impl Sink for Target {
         report: &SinkReporter,
         stop: &CancellationToken,
     ) -> Result<StreamEnd, FlowError> {
-        let were_needed = self.tables.needs_whole_images();
+        let were_needed = self.tables.needs_full_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
         self.conflicts.stop_following_local_writes();
         let error = ended.as_ref().err().and_then(FlowError::database_error);
-        if let Some(remedy) = error.and_then(|error| zoned_checks::remedy(error, &self.progress().tables)) {
+        if let Some(remedy) = error.and_then(|error| zoned_checks::disable_statement(error, &self.progress().tables)) {
             zoned_checks::disable(self.committer.owner(), &remedy).await?;
-            report.meter().large(None);
+            report.meter().set_large_transaction(None);
             return Ok(StreamEnd::SchemaChanged);
         }
         match ended {
-            Err(error) if self.tables.needs_whole_images() && !were_needed => {
-                report.meter().large(None);
-                Ok(StreamEnd::WholeImagesNeeded(error))
+            Err(error) if self.tables.needs_full_images() && !were_needed => {
+                report.meter().set_large_transaction(None);
+                Ok(StreamEnd::FullImagesNeeded(error))
             }
             ended => ended,
         }

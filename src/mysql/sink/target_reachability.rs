@@ -17,10 +17,10 @@ use crate::mysql::session::Session;
 
 /// Delay between a reply and the next ping, and between reconnection attempts. It is a third of the heartbeat timeout after which
 /// other peers look for a new owner.
-const PING_EVERY: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for a reply. It allows four retransmissions of a lost packet (after 0.2, 0.6, 1.4 and 3 s on a low-latency link).
 /// This timeout plus the takeover itself stays below half of the 15 s takeover budget.
-const PING_LIMIT: Duration = Duration::from_secs(4);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Waits until this peer cannot reach the target, or until the target's address leads to a different server.
 pub(crate) async fn lost(target: &DatabaseSpec, meter: &SinkMeter) -> Error {
@@ -37,7 +37,7 @@ pub(crate) async fn lost(target: &DatabaseSpec, meter: &SinkMeter) -> Error {
             }
             error => debug!(%error, "the ping connection was lost, reconnecting"),
         }
-        sleep(PING_EVERY).await;
+        sleep(PING_INTERVAL).await;
     }
 }
 
@@ -49,14 +49,14 @@ async fn watch(mut session: Session, target: &DatabaseSpec, meter: &SinkMeter) -
     meter.set_cause(StallSource::TargetAddress, None);
     tokio::select! {
         error = ping_until_error(session) => error,
-        error = address.moved(|doubt| meter.set_cause(StallSource::TargetAddress, doubt)) => error,
+        error = address.await_server_change(|doubt| meter.set_cause(StallSource::TargetAddress, doubt)) => error,
     }
 }
 
 async fn ping_until_error(mut session: Session) -> Error {
     loop {
-        sleep(PING_EVERY).await;
-        if let Err(error) = session.ping_within(PING_LIMIT).await {
+        sleep(PING_INTERVAL).await;
+        if let Err(error) = session.ping_within(PING_TIMEOUT).await {
             return error;
         }
     }

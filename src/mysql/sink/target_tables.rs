@@ -21,7 +21,7 @@ use crate::core::stream::item::TxnPart;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
+use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH, UniqueIndexNames};
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::rows::row_events::{RowEvents, is_row_event};
@@ -34,7 +34,7 @@ pub(crate) const GROUP_ROWS_MIN: usize = 16;
 /// A value for `rows_min` that restricts row events to changes that SQL cannot replicate.
 pub(crate) const PREFER_SQL: usize = usize::MAX;
 
-/// Number of queries between two heartbeats. Each query covers [`TABLES_AT_ONCE`] tables.
+/// Number of queries between two heartbeats. Each query covers [`TABLES_PER_BATCH`] tables.
 const CHUNKS_PER_HEARTBEAT: usize = 5;
 
 /// Limits for `fold`. They are unbounded, because `fold` handles a single transaction that has already fitted in a group.
@@ -134,7 +134,7 @@ pub struct TargetTables {
     is_minimal_known: bool,
     /// Some images in transit may be minimal.
     may_be_minimal: bool,
-    needs_whole_images: bool,
+    needs_full_images: bool,
 }
 
 impl TargetTables {
@@ -148,7 +148,7 @@ impl TargetTables {
             existing_table: spec.existing_table,
             is_minimal_known: true,
             may_be_minimal: false,
-            needs_whole_images: false,
+            needs_full_images: false,
         }
     }
 
@@ -162,13 +162,13 @@ impl TargetTables {
     }
 
     /// Registers all tables again, from their source definitions.
-    pub(crate) async fn name_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+    pub(crate) async fn register_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
         self.tables.clear();
         self.folding.truncate(0);
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         let unique = inspect::unique_index_names(owner.control(), &names).await?;
         for (id, table) in (0..).map(SchemaId).zip(tables) {
-            self.take(id, table, &unique, owner.control().flavor())?;
+            self.insert(id, table, &unique, owner.control().flavor())?;
         }
         triggers::warn_if_hidden(owner, &self.names()).await?;
         self.check_triggers(owner).await
@@ -191,13 +191,13 @@ impl TargetTables {
             .zip(tables)
             .filter(|(_, table)| targets.contains(table.target_name()))
             .collect();
-        for some in changed.chunks(TABLES_AT_ONCE) {
+        for some in changed.chunks(TABLES_PER_BATCH) {
             let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
             let unique = inspect::unique_index_names(owner.control(), &names).await?;
             for (id, table) in some {
-                self.take(*id, table, &unique, owner.control().flavor())?;
+                self.insert(*id, table, &unique, owner.control().flavor())?;
             }
-            if session.takes_row_events().await? {
+            if session.accepts_row_events().await? {
                 let ids: Vec<SchemaId> = some.iter().map(|(id, _)| *id).collect();
                 self.enable_row_events(owner, &ids).await?;
             }
@@ -210,15 +210,15 @@ impl TargetTables {
     pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
         let unique = inspect::unique_index_names(owner.control(), &[name]).await?;
-        self.take(id, table, &unique, owner.control().flavor())
+        self.insert(id, table, &unique, owner.control().flavor())
     }
 
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
-    fn take(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
+    fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
         let mut table = table.on_target().into_owned();
-        self.protected.allow(&table.name).map_err(Error::unsuitable)?;
+        self.protected.check_writable(&table.name).map_err(Error::unsuitable)?;
         let used = table.key.as_ref().map(|key| &key.index);
-        table.has_secondary_unique |= unique.of(&table.name).any(|index| Some(index) != used);
+        table.has_secondary_unique |= unique.get(&table.name).any(|index| Some(index) != used);
         let at = id.0 as usize;
         if self.tables.len() <= at {
             self.tables.resize(at + 1, None);
@@ -247,7 +247,7 @@ impl TargetTables {
     }
 
     /// Switches this table's chunks to INSERT, after LOAD DATA did not store every row exactly.
-    pub(crate) fn avoid_load(&mut self, id: SchemaId) {
+    pub(crate) fn disable_load_data(&mut self, id: SchemaId) {
         if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
             table.is_loadable = false;
         }
@@ -262,7 +262,7 @@ impl TargetTables {
     pub fn set_policy(&mut self, policy: ConflictPolicy) {
         self.is_minimal_known &= self.policy == policy;
         // Minimal images that are already in transit cannot be compared.
-        self.needs_whole_images |= self.may_be_minimal && policy.check == RowCheck::Image;
+        self.needs_full_images |= self.may_be_minimal && policy.check == RowCheck::Image;
         self.policy = policy;
     }
 
@@ -289,7 +289,7 @@ impl TargetTables {
     ) -> Result<Vec<CheckedStatement>, Error> {
         let mut effect = NetEffect::default();
         for change in changes {
-            let pushed = effect.push(&self.folding, self.folding.as_one(change.clone()));
+            let pushed = effect.push(&self.folding, self.folding.canonicalize(change.clone()));
             pushed.map_err(|error| Error::bad_row(format!("table {}", change.table().0), error))?;
         }
         let group = Group {
@@ -334,12 +334,12 @@ impl TargetTables {
     /// # Errors
     /// The connection is gone.
     pub(crate) async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
-        self.give_up_row_events();
-        if !session.takes_row_events().await? {
+        self.disable_row_events();
+        if !session.accepts_row_events().await? {
             return Ok(());
         }
         let ids: Vec<SchemaId> = (0..).map(SchemaId).take(self.tables.len()).collect();
-        for (number, some) in ids.chunks(TABLES_AT_ONCE).enumerate() {
+        for (number, some) in ids.chunks(TABLES_PER_BATCH).enumerate() {
             if number % CHUNKS_PER_HEARTBEAT == CHUNKS_PER_HEARTBEAT - 1 {
                 owner.send_heartbeat().await?;
             }
@@ -368,13 +368,13 @@ impl TargetTables {
     }
 
     /// Switches all tables from row events to SQL.
-    pub(crate) fn give_up_row_events(&mut self) {
+    pub(crate) fn disable_row_events(&mut self) {
         self.tables.iter_mut().flatten().for_each(|table| table.events = None);
         self.is_minimal_known = false;
     }
 
     /// Records that the server rejected row events but accepted the same rows as SQL.
-    pub(crate) fn row_events_were_refused(&mut self, owner: &Owner) {
+    pub(crate) fn on_row_events_refused(&mut self, owner: &Owner) {
         if !self.tables.iter().flatten().any(TargetTable::prefers_row_events) {
             return;
         }
@@ -399,12 +399,12 @@ impl TargetTables {
     }
 
     fn minimal_tables(&self) -> Vec<SchemaId> {
-        if self.needs_whole_images || self.policy.check != RowCheck::Key || self.policy.on_conflict != OnConflict::Pause {
+        if self.needs_full_images || self.policy.check != RowCheck::Key || self.policy.on_conflict != OnConflict::Pause {
             return Vec::new();
         }
         let takes_images = |table: &TargetTable| {
             let events = table.events.as_ref();
-            events.is_some_and(|events| events.takes_images() && MinimalImages::of(&events.table().schema).is_some())
+            events.is_some_and(|events| events.accepts_images() && MinimalImages::new(&events.table().schema).is_some())
         };
         let tables = (0..).map(SchemaId).zip(&self.tables);
         tables
@@ -414,17 +414,17 @@ impl TargetTables {
     }
 
     /// Returns whether minimal images must be resent as full images, because they conflict or the policy now compares rows.
-    pub fn needs_whole_images(&self) -> bool {
-        self.needs_whole_images
+    pub fn needs_full_images(&self) -> bool {
+        self.needs_full_images
     }
 
     /// Requests full images if this conflicting group has partial ones, and returns whether it did. The request is made only
     /// once, because if the source server itself logs minimal images, asking again would not help.
-    pub(crate) fn ask_for_whole_images(&mut self, group: &Group) -> bool {
+    pub(crate) fn request_full_images(&mut self, group: &Group) -> bool {
         let mut changes = group.parts.iter().flat_map(|part| &part.changes);
-        let is_asked = self.may_be_minimal && !self.needs_whole_images;
+        let is_asked = self.may_be_minimal && !self.needs_full_images;
         let is_wanted = is_asked && changes.any(|change| matches!(change, Change::Partial { .. }));
-        self.needs_whole_images |= is_wanted;
+        self.needs_full_images |= is_wanted;
         is_wanted
     }
 }

@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::TablesRead;
-use crate::core::scope::selection::Chosen;
+use crate::core::scope::selection::SelectedTable;
 use crate::core::sql::token::{Escapes, SqlToken, tokens};
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -28,26 +28,26 @@ use crate::mysql::source::tables;
 
 /// Maximum time to wait for the tables to stop changing, or for a running schema change to release them. After that, the job
 /// gives up and retries later.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before changed definitions are read again.
-const PAUSE: Duration = Duration::from_millis(10);
+const DELAY: Duration = Duration::from_millis(10);
 
 /// Number of tables per batch. Reading in batches keeps one concurrent schema change from invalidating the reads of all tables.
-const TABLES_AT_ONCE: usize = 100;
+const TABLES_PER_BATCH: usize = 100;
 
 #[derive(Clone, Debug)]
 pub struct Definitions {
     /// The tables in the order of selection, each with its mapping to the target.
     pub tables: Vec<TableSchema>,
     /// The source's executed GTID set. The definitions reflect exactly the schema changes in this set.
-    pub executed: GtidSet,
+    pub executed: TransactionSet,
 }
 
 /// Reads all tables of a job. `tables_read` is updated with the number of tables read so far.
 ///
 /// # Errors
 /// Same as `tables::mapped`, or schema changes on the source keep altering the tables for more than a minute.
-pub async fn of_job(
+pub async fn read_all(
     session: &mut Session,
     spec: &JobSpec,
     tables_read: &watch::Sender<Option<TablesRead>>,
@@ -55,7 +55,7 @@ pub async fn of_job(
     let form = positions::preferred_form(session).await?;
     let mut reader = DefinitionReader::from_now(session, form).await?;
     reader.tables_read = tables_read.clone();
-    let definitions = reader.read(session, spec, Which::All).await?;
+    let definitions = reader.read(session, spec, TableSubset::All).await?;
     tables::check_cascades(session, spec, &definitions.tables).await?;
     Ok(definitions)
 }
@@ -63,19 +63,19 @@ pub async fn of_job(
 /// Reads the definition of one table. The result has no tables if the table does not exist or is not in the job.
 ///
 /// # Errors
-/// Same as `of_job`.
-pub async fn of_table(
+/// Same as `read_all`.
+pub async fn read_one(
     session: &mut Session,
     spec: &JobSpec,
     table: &TableName,
     form: PositionForm,
 ) -> Result<Definitions, Error> {
     let mut reader = DefinitionReader::from_now(session, form).await?;
-    reader.read(session, spec, Which::One(table)).await
+    reader.read(session, spec, TableSubset::One(table)).await
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Which<'a> {
+pub enum TableSubset<'a> {
     All,
     /// This table, if the job selects it and it exists.
     One(&'a TableName),
@@ -110,8 +110,8 @@ impl DefinitionReader {
     /// Reads the definitions as they are now.
     ///
     /// # Errors
-    /// Same as `of_job`.
-    pub async fn read(&mut self, session: &mut Session, spec: &JobSpec, which: Which<'_>) -> Result<Definitions, Error> {
+    /// Same as `read_all`.
+    pub async fn read(&mut self, session: &mut Session, spec: &JobSpec, which: TableSubset<'_>) -> Result<Definitions, Error> {
         let Self {
             form,
             changes,
@@ -124,7 +124,7 @@ impl DefinitionReader {
             let reading = read_missing(session, spec, &chosen, known, tables_read).await;
             // Start the deadline after the first pass, whose duration grows with the number of tables. Later passes read only
             // what changed.
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + WAIT_TIMEOUT);
             let executed = positions::executed(session, *form).await?;
             positions::require_visible(session, &executed).await?;
             // Every transaction in the set is visible by now, including those that created or dropped a table.
@@ -147,20 +147,20 @@ impl DefinitionReader {
                     return Err(Error::TimedOut {
                         address: session.address().to_owned(),
                         operation: "waiting until no schema change is running on the job's tables",
-                        limit: PATIENCE,
+                        limit: WAIT_TIMEOUT,
                     });
                 }
-                _ => sleep(PAUSE).await,
+                _ => sleep(DELAY).await,
             }
         }
     }
 }
 
-async fn choice(session: &mut Session, spec: &JobSpec, which: Which<'_>) -> Result<Vec<Chosen>, Error> {
+async fn choice(session: &mut Session, spec: &JobSpec, which: TableSubset<'_>) -> Result<Vec<SelectedTable>, Error> {
     let only = match which {
-        Which::One(table) => return Ok(tables::chosen_one(session, spec, table).await?.into_iter().collect()),
-        Which::All => None,
-        Which::Some(tables) => Some(inspect::collations(session, tables).await?),
+        TableSubset::One(table) => return Ok(tables::chosen_one(session, spec, table).await?.into_iter().collect()),
+        TableSubset::All => None,
+        TableSubset::Some(tables) => Some(inspect::collations(session, tables).await?),
     };
     let mut chosen = tables::chosen(session, spec).await?.map_err(tables::first)?;
     chosen.retain(|chosen| only.as_ref().is_none_or(|only| only.contains_key(&chosen.name)));
@@ -171,13 +171,13 @@ async fn choice(session: &mut Session, spec: &JobSpec, which: Which<'_>) -> Resu
 async fn read_missing(
     session: &mut Session,
     spec: &JobSpec,
-    chosen: &[Chosen],
+    chosen: &[SelectedTable],
     known: &mut BTreeMap<TableName, TableSchema>,
     tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<(), Error> {
-    let is_missing = |chosen: &&Chosen| !known.contains_key(&chosen.name);
-    let missing: Vec<Chosen> = chosen.iter().filter(is_missing).cloned().collect();
-    for some in missing.chunks(TABLES_AT_ONCE) {
+    let is_missing = |chosen: &&SelectedTable| !known.contains_key(&chosen.name);
+    let missing: Vec<SelectedTable> = chosen.iter().filter(is_missing).cloned().collect();
+    for some in missing.chunks(TABLES_PER_BATCH) {
         tables_read.send_replace(Some(TablesRead {
             read: known.len() as u64,
             tables: chosen.len() as u64,
@@ -205,7 +205,7 @@ async fn await_changes(session: &mut Session, table: &TableName) -> Result<(), E
     {
         Err(error) if error.is_lock_conflict() || error.is_connection_gone() => Err(error),
         // Fail on a missing privilege. Otherwise the table would appear to have no columns and a meaningless definition.
-        Err(error) if error.is_missing_right() => Err(error.about_table(table)),
+        Err(error) if error.is_missing_privilege() => Err(error.with_table(table)),
         // Any other problem with the table is reported, with a better message, when its definition is read.
         Ok(_) | Err(_) => Ok(()),
     }
@@ -238,7 +238,7 @@ mod tests {
     use crate::core::table::schema::ColumnKind;
 
     #[test]
-    fn a_table_depends_on_those_that_its_foreign_keys_name() {
+    fn table_depends_on_foreign_key_parents() {
         let child = TableSchema {
             create_sql: "CREATE TABLE `t` (`references` int, CONSTRAINT `a` FOREIGN KEY (`x`) REFERENCES `p` (`id`), \
                          CONSTRAINT `b` FOREIGN KEY (`y`) REFERENCES `other`.`q` (`id`))"

@@ -20,11 +20,11 @@ use crate::mysql::source::session;
 
 /// Time allowed for a server in this peer's own site to accept a login and answer a query. A server that drops packets delays
 /// every stream start by this long.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval while a stream runs.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const QUERY_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a refused login: servers count wrong passwords, and may lock the account for them.
-const REFUSED_PAUSE: Duration = Duration::from_secs(30);
+const REFUSED_DELAY: Duration = Duration::from_secs(30);
 
 /// A primary and its replicas, with a session to each server that responds. A single server is never polled.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl ReplicaSet {
     /// # Errors
     /// [`Error::Failover`] if it is unclear which server accepts writes.
     pub(crate) async fn choose(&mut self) -> Result<DatabaseSpec, Error> {
-        let states = self.ask().await;
+        let states = self.query_all().await;
         let best = self.best(&states)?;
         let chosen = self
             .servers
@@ -76,13 +76,13 @@ impl ReplicaSet {
     /// binlog stream does that.
     pub(crate) async fn superseded(mut self, current: &DatabaseSpec) -> Error {
         if let [only] = &self.servers[..] {
-            group_primaries::switched(&only.spec, current).await;
+            group_primaries::primary_changed(&only.spec, current).await;
             return taken_over(&format!("another member of {}", only.spec.host), &address(current));
         }
         let (current, mut chosen_before) = (address(current), None);
         loop {
-            sleep(ASK_EVERY).await;
-            let states = self.ask().await;
+            sleep(QUERY_INTERVAL).await;
+            let states = self.query_all().await;
             let own = states.iter().find(|state| state.address == current);
             if let (Some(own), Some(chosen)) = (own, &chosen_before)
                 && own.is_superseded_by(chosen)
@@ -96,7 +96,7 @@ impl ReplicaSet {
         }
     }
 
-    async fn ask(&mut self) -> Vec<ServerState> {
+    async fn query_all(&mut self) -> Vec<ServerState> {
         if self.servers.len() == 1 {
             return Vec::new();
         }
@@ -151,11 +151,11 @@ fn split_brain(SplitBrain(one, other): SplitBrain<'_>) -> Error {
 impl WatchedServer {
     /// Returns the server's state; `None` if it does not respond.
     async fn state(&mut self) -> Option<ServerState> {
-        if self.refusal.as_ref().is_some_and(|(at, _)| at.elapsed() < REFUSED_PAUSE) {
+        if self.refusal.as_ref().is_some_and(|(at, _)| at.elapsed() < REFUSED_DELAY) {
             return None;
         }
         self.refusal = None;
-        let answer = timeout(ANSWER_TIME_MAX, self.query()).await.ok()?;
+        let answer = timeout(RESPONSE_TIMEOUT, self.query()).await.ok()?;
         let is_refusal = |error: &&Error| !matches!(error, Error::Unreachable { .. }) && !error.is_connection_gone();
         self.refusal = answer
             .as_ref()

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, FromRowError};
 use tokio::time::{Instant, sleep};
 
-use crate::core::ddl::scope::{ReplicatedNames, Touch};
+use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::is_at_or_after;
 use crate::core::table::schema::TableName;
@@ -18,16 +18,16 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::event::Verb;
 use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;
-use crate::mysql::source::binlog::listing::whole_offset;
+use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::positions::binlog_end;
 
 /// Maximum total size of the statements collected from one binlog file, so that a server cannot exhaust a peer's memory.
 const STATEMENTS_BYTES_MAX: usize = 64 << 20;
 /// Timeout for reading all new events, including the wait for events that the server has written but does not show yet. The value
 /// is an estimate.
-const READ_LIMIT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval for events that are written but not shown yet. The server shows them once they are on disk.
-const ASK_EVERY: Duration = Duration::from_millis(5);
+const QUERY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A cursor in the binlog that advances with each call.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl LoggedDdl {
     /// Whether the statement may have changed the definition of one of these tables.
     pub(crate) fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
         let touch = ReplicatedNames::new(tables).touched_by(&self.text, &self.default_schema);
-        matches!(touch, Touch::Definition | Touch::Unclear)
+        matches!(touch, TableImpact::Definition | TableImpact::Unclear)
     }
 
     /// Parses an event's `Info` text, in which the server prefixes the default schema: ``use `shop`; ALTER …``.
@@ -86,11 +86,11 @@ impl SchemaChanges {
     /// The connection failed, or the server did not return all events up to the end of its binlog in time.
     pub(crate) async fn next(&mut self, session: &mut Session) -> Result<Option<Vec<LoggedDdl>>, Error> {
         let end = binlog_end(session).await?;
-        let deadline = Instant::now() + READ_LIMIT;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let mut statements = Vec::new();
         while !is_at_or_after(&self.at, &end) {
             let before = self.at.clone();
-            match self.read_on(session, &mut statements).await {
+            match self.read_to_end(session, &mut statements).await {
                 Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => {
                     self.at = end;
                     return Ok(None);
@@ -104,24 +104,24 @@ impl SchemaChanges {
                         format!("events up to the end of the binary log at {}:{}", end.file, end.offset),
                     ));
                 }
-                sleep(ASK_EVERY).await;
+                sleep(QUERY_INTERVAL).await;
             }
         }
         Ok(Some(statements))
     }
 
     /// Reads the events that the server currently shows, from the cursor to the end of its file, and advances the cursor.
-    async fn read_on(&mut self, session: &mut Session, statements: &mut Vec<LoggedDdl>) -> Result<(), Error> {
+    async fn read_to_end(&mut self, session: &mut Session, statements: &mut Vec<LoggedDdl>) -> Result<(), Error> {
         type Columns = (String, u64, String, u32, u64, Vec<u8>);
         let sql = format!("SHOW BINLOG EVENTS IN {} FROM {}", quote::text(&self.at.file), self.at.offset);
         let (at, mut bytes) = (&mut self.at, 0);
-        let reading = session.scan(READ_LIMIT, "the binlog's latest events", async |conn| {
+        let reading = session.scan(READ_TIMEOUT, "the binlog's latest events", async |conn| {
             let mut events = conn.query_iter(sql).await?;
             while let Some(event) = events.next().await? {
                 let (_, position, kind, _, end, info): Columns =
                     mysql_async::from_row_opt(event).map_err(|FromRowError(row)| DriverError::FromRow { row })?;
                 // MariaDB reports an end position of 0 for events inside a transaction.
-                at.offset = if end == 0 { position } else { whole_offset(position, end) };
+                at.offset = if end == 0 { position } else { full_offset(position, end) };
                 match kind.as_str() {
                     "Query" | "Query_compressed" => {
                         let statement = LoggedDdl::read(&info);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_judged_in_its_default_schema() {
+    fn names_resolve_in_default_schema() {
         let alter = LoggedDdl::read(b"use `shop`; ALTER TABLE orders ADD c INT /* xid=7 */").unwrap();
         assert!(alter.may_change([&table("shop", "orders")]));
         assert!(!alter.may_change([&table("other", "orders")]) && !alter.may_change([&table("shop", "users")]));
@@ -168,19 +168,19 @@ mod tests {
     }
 
     #[test]
-    fn what_frames_a_transaction_changes_nothing() {
+    fn transaction_control_is_ignored() {
         assert!(LoggedDdl::read(b"BEGIN").is_none() && LoggedDdl::read(b"use `shop`; SAVEPOINT `a`").is_none());
     }
 
     #[test]
-    fn a_file_of_more_than_four_gigabytes_has_whole_offsets() {
-        assert_eq!(whole_offset(100, 200), 200);
-        assert_eq!(whole_offset((1 << 32) + 100, 200), (1 << 32) + 200);
-        assert_eq!(whole_offset((1 << 32) - 10, 20), (1 << 32) + 20);
+    fn reconstructs_offsets_beyond_four_gigabytes() {
+        assert_eq!(full_offset(100, 200), 200);
+        assert_eq!(full_offset((1 << 32) + 100, 200), (1 << 32) + 200);
+        assert_eq!(full_offset((1 << 32) - 10, 20), (1 << 32) + 20);
     }
 
     #[test]
-    fn a_rotation_names_the_next_file() {
+    fn rotation_names_the_next_file() {
         let next = next_file(b"binlog.000002;pos=4").unwrap();
         assert_eq!((next.file.as_str(), next.offset), ("binlog.000002", 4));
     }

@@ -11,7 +11,7 @@ use crate::mysql::session::Session;
 /// Settings for source sessions. With autocommit, no statement leaves a metadata lock behind. `net_write_timeout` limits how
 /// long a frozen or unreachable peer can hold a table in the middle of a result. Condition pushdown is disabled because MySQL
 /// 8.0.33 can crash when it pushes a condition into a union of constants, which peer uses to evaluate values.
-const CONSIDERATE: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', lock_wait_timeout = 1, net_write_timeout = 1 \
+const SESSION_SETTINGS: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', lock_wait_timeout = 1, net_write_timeout = 1 \
      /*!80022 , optimizer_switch = 'derived_condition_pushdown=off' */";
 
 /// Connects for queries whose answers are small.
@@ -35,7 +35,7 @@ pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
 }
 
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
-    session.execute(CONSIDERATE).await.map(drop)
+    session.execute(SESSION_SETTINGS).await.map(drop)
 }
 
 /// Checks that a session is connected to the server whose binlog is being streamed. Rows read from another server would be merged

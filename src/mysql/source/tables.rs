@@ -12,7 +12,7 @@ use crate::core::job::spec::StartPoint;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selection::NamePattern;
-use crate::core::scope::selection::{self, Chosen, EmptyRules, SYSTEM_SCHEMAS, choose, choose_one};
+use crate::core::scope::selection::{self, EmptyRules, SYSTEM_SCHEMAS, SelectedTable, choose, choose_one};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::patterns::compile_patterns;
@@ -30,7 +30,7 @@ use crate::mysql::session::Session;
 ///
 /// # Errors
 /// The query failed. Faults of the selection itself are in the inner result.
-async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
+async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
     compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
     credentials::permit(spec, Task::Source)?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
@@ -44,13 +44,13 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chose
             .into_iter()
             .filter(|table| session.allowed_schemas().allows(&table.schema)),
     );
-    let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
+    let protected = ProtectedSchemas::for_job(spec.sink.meta_schema());
     let empty = match spec.source.start {
         StartPoint::SnapshotOnly => EmptyRules::Refused,
         _ => EmptyRules::Accepted,
     };
     Ok(choose(&spec.tables, &spec.selection, &found, empty).and_then(|chosen| {
-        let refused = chosen.iter().filter_map(|table| protected.allow(&table.to).err());
+        let refused = chosen.iter().filter_map(|table| protected.check_writable(&table.to).err());
         Faults(refused.collect()).or(chosen)
     }))
 }
@@ -59,21 +59,21 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chose
 ///
 /// # Errors
 /// Same as `named`.
-pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
+pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
     let mut chosen = match named(session, spec).await? {
         Ok(chosen) => chosen,
         refused => return Ok(refused),
     };
-    let absent = awaited(session, spec, &chosen).await?;
+    let absent = not_yet_created(session, spec, &chosen).await?;
     chosen.retain(|table| !absent.contains(&table.name));
     Ok(Ok(chosen))
 }
 
 /// Returns the tables that a job names exactly but that do not exist yet; none for a copy-only job. A table that the account may
 /// not read is not returned, because it may exist.
-async fn awaited(session: &mut Session, spec: &JobSpec, named: &[Chosen]) -> Result<BTreeSet<TableName>, Error> {
+async fn not_yet_created(session: &mut Session, spec: &JobSpec, named: &[SelectedTable]) -> Result<BTreeSet<TableName>, Error> {
     const NO_SUCH_TABLE_OR_SCHEMA: [u16; 2] = [1146, 1049];
-    let is_exact = |table: &&Chosen| {
+    let is_exact = |table: &&SelectedTable| {
         table
             .rule
             .as_ref()
@@ -106,21 +106,21 @@ async fn awaited(session: &mut Session, spec: &JobSpec, named: &[Chosen]) -> Res
 
 /// Returns the tables that match the job's rules but are excluded because they look like tables of an online schema change
 /// tool.
-pub(crate) async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
+pub(crate) async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact {
         Vec::new()
     } else {
         candidates(session, spec).await?
     };
-    Ok(selection::left_to_tools(&spec.tables, &spec.selection, &found))
+    Ok(selection::skipped_helper_tables(&spec.tables, &spec.selection, &found))
 }
 
 /// Looks up a table that was created after the job began. `None` if it is not in the job or does not exist.
 ///
 /// # Errors
 /// The account may not read the table, so its existence is unknown; or the query failed.
-pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<Chosen>, Error> {
+pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<SelectedTable>, Error> {
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
@@ -129,11 +129,11 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
         require_visible(session, name).await?;
         return Ok(None);
     }
-    if is_of_peer(session, &name.schema).await? {
+    if is_meta_schema(session, &name.schema).await? {
         return Ok(None);
     }
-    let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
-    protected.allow(&chosen.to).map_err(Error::unsuitable)?;
+    let protected = ProtectedSchemas::for_job(spec.sink.meta_schema());
+    protected.check_writable(&chosen.to).map_err(Error::unsuitable)?;
     Ok(Some(chosen))
 }
 
@@ -152,7 +152,7 @@ async fn base_table_exists(session: &mut Session, name: &TableName) -> Result<bo
 async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), Error> {
     let reading = session.execute(format!("SELECT 1 FROM {} LIMIT 0", quote::table(name))).await;
     match reading {
-        Err(error) if error.is_missing_right() || error.is_connection_gone() => Err(error.about_table(name)),
+        Err(error) if error.is_missing_privilege() || error.is_connection_gone() => Err(error.with_table(name)),
         _ => Ok(()),
     }
 }
@@ -181,12 +181,12 @@ pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Resu
 pub(crate) async fn definitions_of(
     session: &mut Session,
     spec: &JobSpec,
-    chosen: &[Chosen],
+    chosen: &[SelectedTable],
 ) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
     let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
     let mut tables = inspect::tables(session, &names).await?;
     let collations = schema_collations(session).await?;
-    let (mut all, wanted) = (Faults::default(), spec.scope().wanted());
+    let (mut all, wanted) = (Faults::default(), spec.scope().selector());
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
         if !spec.sink.repeats_cascades() {
@@ -234,13 +234,13 @@ pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<
 
 /// Returns the default collations of the schemas that the job's rules can match.
 pub(crate) async fn wanted_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
-    let (mut collations, wanted) = (schema_collations(session).await?, spec.scope().wanted());
+    let (mut collations, wanted) = (schema_collations(session).await?, spec.scope().selector());
     collations.retain(|schema, _| wanted.has_schema(schema));
     Ok(collations)
 }
 
 /// Returns the base tables of a schema. The list is empty unless the account is guaranteed to see all of them.
-pub(crate) async fn all_of_schema(session: &mut Session, schema: &str) -> Result<Vec<String>, Error> {
+pub(crate) async fn tables_in_schema(session: &mut Session, schema: &str) -> Result<Vec<String>, Error> {
     if !Grants::read(session).await?.has("SELECT", schema) {
         return Ok(Vec::new());
     }
@@ -262,7 +262,7 @@ pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Res
 }
 
 /// Whether the schema holds peer's own tables (docs/algorithms/fenced-commit.md).
-pub(crate) async fn is_of_peer(session: &mut Session, schema: &str) -> Result<bool, Error> {
+pub(crate) async fn is_meta_schema(session: &mut Session, schema: &str) -> Result<bool, Error> {
     Ok(own_schemas(session).await?.iter().any(|own| own == schema))
 }
 

@@ -86,7 +86,7 @@ mod tests {
     use crate::config::job::parse_job;
     use crate::core::ids::NodeId;
     use crate::core::row::change::{Change, Row, memory_bytes};
-    use crate::core::stream::gtid_set::{Gtid, GtidSet};
+    use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
     use crate::core::stream::item::{Item, TxnPart};
     use crate::core::stream::position::BinlogPosition;
     use crate::core::table::schema::SchemaId;
@@ -95,9 +95,9 @@ mod tests {
     use crate::flow::source::sender::{self, SenderArgs};
     use crate::flow::source::series::{CopySeries, ReaderSeries};
     use crate::mysql::stages::chunk_tasks::ChunkTasks;
-    use crate::mysql::stages::merge_stage::{self, MergeArgs};
-    use crate::mysql::stages::merger::Merger;
-    use crate::mysql::stages::minimal_cut::MinimalCut;
+    use crate::mysql::stages::merge_stage::{self, InterleaveArgs};
+    use crate::mysql::stages::merger::Interleaver;
+    use crate::mysql::stages::minimal_cut::ImageMinimizer;
     use crate::mysql::stages::projector::Projector;
     use crate::mysql::stages::pump::Pump;
     use crate::store::spill::SpillFolder;
@@ -141,10 +141,10 @@ mod tests {
         let (frames, acks) = accepted.unwrap().stream.split();
         let (_to_source, mut arriving) = opened.unwrap().split();
 
-        let (events_out, merged) = channel(1 << 20, 100);
+        let (events_out, processed) = channel(1 << 20, 100);
         let (out, items) = channel(1 << 20, 100);
         let (_heartbeats, heartbeat) = watch::channel(Default::default());
-        let prepared = watch::Sender::new(GtidSet::default());
+        let prepared = watch::Sender::new(TransactionSet::default());
         let mut stages = JoinSet::new();
         let sending = SenderArgs {
             task: "list".into(),
@@ -164,16 +164,16 @@ mod tests {
             resumption: watch::Sender::default(),
         };
         stages.spawn(sender::run(sending, CancellationToken::new()));
-        let merger = Merger::new(&source, &[], &[], GtidSet::default().into());
-        let merging = merge_stage::run(MergeArgs {
+        let interleaver = Interleaver::new(&source, &[], &[], TransactionSet::default().into());
+        let merging = merge_stage::run(InterleaveArgs {
             catalog: Default::default(),
             unfinished: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),
-            merger,
+            interleaver,
             projector: Projector::new(source, &[]).unwrap(),
-            minimal: MinimalCut::new(&[], watch::Sender::default().subscribe()),
-            series: CopySeries::of("list"),
-            events: merged,
+            minimal: ImageMinimizer::new(&[], watch::Sender::default().subscribe()),
+            series: CopySeries::new("list"),
+            events: processed,
             heartbeats: heartbeat,
             prepared,
             out,
@@ -189,7 +189,7 @@ mod tests {
 
         let folder = tempfile::tempdir().unwrap();
         let mut pump = Pump::new(
-            ReaderSeries::of("list"),
+            ReaderSeries::new("list"),
             SpillFolder::open(folder.path()).unwrap(),
             events_out,
         );
@@ -205,7 +205,7 @@ mod tests {
                 let frame = arriving.recv_frame().await.unwrap().unwrap();
                 assert!(matches!(frame.kind, DATA | DATA_PIECE), "a message of kind {}", frame.kind);
                 for item in pieces
-                    .take(frame)
+                    .push(frame)
                     .unwrap()
                     .map_or(Vec::new(), |body| decode_batch(body).unwrap())
                 {
@@ -219,8 +219,8 @@ mod tests {
         parts
     }
 
-    fn gtid(number: u64) -> Gtid {
-        Gtid::parse(&format!("11111111-1111-1111-1111-111111111111:{number}")).unwrap()
+    fn gtid(number: u64) -> TransactionId {
+        TransactionId::parse(&format!("11111111-1111-1111-1111-111111111111:{number}")).unwrap()
     }
 
     fn begin(number: u64) -> ReaderEvent {
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_large_transaction_arrives_in_parts_and_what_was_read_before_an_error_arrives_too() {
+    async fn large_transaction_streams_in_parts_until_error() {
         let position = BinlogPosition::default;
         let large = (0..20).map(|at| changes(10 * at, 30_000));
         let events = [begin(1)].into_iter().chain(large);

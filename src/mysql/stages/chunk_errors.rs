@@ -1,6 +1,6 @@
 //! Errors that explain to an operator why the copy of a table cannot continue, and how to fix it.
 //!
-//! `merger` calls this module whenever it discards a chunk.
+//! `interleaver` calls this module whenever it discards a chunk.
 
 use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason};

@@ -1,7 +1,7 @@
 //! Reads chunks concurrently with the stream. Background tasks find the end of the next chunk and read the open chunk. Each task
 //! has its own connection.
 //!
-//! Driven by `merge_stage`. Only `core::copy` knows the state of a chunk; this module only tracks which tables have a running
+//! Driven by `interleave_stage`. Only `core::copy` knows the state of a chunk; this module only tracks which tables have a running
 //! task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are owned by this
 //! module and end with it.
 
@@ -13,24 +13,24 @@ use tokio::task::JoinSet;
 use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::copy::table_copy::CopyTable;
 use crate::core::disposition::Disposition;
-use crate::core::job::spec::{DatabaseSpec, SnapshotSpec};
+use crate::core::job::spec::{CopySpec, DatabaseSpec};
 use crate::core::row::change::Key;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::is_at_or_after;
 use crate::core::table::schema::SchemaId;
-use crate::flow::join::joined;
+use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
 use crate::mysql::source::session;
 use crate::mysql::source::session::check_server;
 use crate::mysql::stages::chunk_errors::RETRIES_MAX;
-use crate::mysql::stages::merger::Merger;
+use crate::mysql::stages::merger::Interleaver;
 
 /// Maximum bytes of a chunk when it is read. It may grow beyond this later, as the stream folds changes into it.
 const CHUNK_READ_MAX: u64 = 8 << 20;
 /// Pause before a table is read again after concurrent changes invalidated its chunk. It is multiplied by the number of retries.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 enum ReadAnswer {
@@ -58,7 +58,7 @@ struct FailedRead {
 pub struct ChunkTasks {
     spec: DatabaseSpec,
     source_uuid: String,
-    snapshot: SnapshotSpec,
+    copy_spec: CopySpec,
     /// The tables that have a running task. A table stays in this set from the search for a chunk's end until the read finishes,
     /// even if the chunk is discarded earlier.
     busy: BTreeSet<SchemaId>,
@@ -76,7 +76,7 @@ impl ChunkTasks {
         Self {
             spec,
             source_uuid,
-            snapshot: SnapshotSpec::default(),
+            copy_spec: CopySpec::default(),
             busy: BTreeSet::new(),
             bounds: Vec::new(),
             idle: Vec::new(),
@@ -86,8 +86,8 @@ impl ChunkTasks {
     }
 
     #[must_use]
-    pub fn reading_as(self, snapshot: SnapshotSpec) -> Self {
-        Self { snapshot, ..self }
+    pub fn with_copy_spec(self, copy_spec: CopySpec) -> Self {
+        Self { copy_spec, ..self }
     }
 
     pub fn is_idle(&self) -> bool {
@@ -96,9 +96,9 @@ impl ChunkTasks {
 
     /// Advances the copy. Starts searching for the end of each table's next chunk, and opens and reads the chunks whose end is
     /// known. Call it only between transactions.
-    pub fn start(&mut self, merger: &mut Merger) {
-        let copy = merger.copy();
-        let tables_max = usize::try_from(self.snapshot.parallel).unwrap_or(usize::MAX);
+    pub fn start(&mut self, interleaver: &mut Interleaver) {
+        let copy = interleaver.copy();
+        let tables_max = usize::try_from(self.copy_spec.parallel).unwrap_or(usize::MAX);
         let is_active = |id, table: &CopyTable| table.is_open() || self.busy.contains(&id);
         let active = copy.tables().filter(|(id, table)| is_active(*id, table)).count();
         let next: Vec<(SchemaId, &CopyTable)> = copy
@@ -111,7 +111,7 @@ impl ChunkTasks {
             self.find_bound(id, table);
         }
         for (id, high) in std::mem::take(&mut self.bounds) {
-            self.read(id, high, merger);
+            self.read(id, high, interleaver);
         }
     }
 
@@ -123,9 +123,9 @@ impl ChunkTasks {
         let (schema, low, rows) = (
             table.schema().clone(),
             table.cursor().cloned(),
-            table.chunk_rows(self.snapshot.chunk_rows),
+            table.chunk_rows(self.copy_spec.chunk_rows),
         );
-        let (reader, thread_limit) = (self.reader(), self.snapshot.max_threads_running);
+        let (reader, thread_limit) = (self.reader(), self.copy_spec.max_threads_running);
         self.spawn(async move {
             let mut reader = reader.open().await?;
             reader.yield_to_load(thread_limit).await?;
@@ -140,14 +140,14 @@ impl ChunkTasks {
 
     /// Opens the chunk that ends at `high`. The chunk is read once all transactions that the stream has already passed are
     /// visible on the server.
-    fn read(&mut self, id: SchemaId, high: Option<Key>, merger: &mut Merger) {
-        let range = merger.open(id, high);
-        let table = merger.copy().table(id).expect("it was open a moment ago");
-        let visible = table.visible_first(merger.merged());
+    fn read(&mut self, id: SchemaId, high: Option<Key>, interleaver: &mut Interleaver) {
+        let range = interleaver.open(id, high);
+        let table = interleaver.copy().table(id).expect("it was open a moment ago");
+        let visible = table.required_position(interleaver.processed());
         let (schema, retries) = (table.schema().clone(), table.retries());
         let reader = self.reader();
         self.spawn(async move {
-            tokio::time::sleep(RETRY_PAUSE * retries).await;
+            tokio::time::sleep(RETRY_DELAY * retries).await;
             let mut reader = reader.open().await?;
             reader.wait_for(&visible).await?;
             let outcome = match schema.key {
@@ -175,7 +175,7 @@ impl ChunkTasks {
             return std::future::pending().await;
         };
         // Tasks are cancelled only when `self` is dropped. A task's panic is propagated here.
-        let done = match joined(ended) {
+        let done = match unwrap_join(ended) {
             Ok(done) => done,
             Err(FailedRead {
                 error,
@@ -204,7 +204,7 @@ impl ChunkTasks {
     ///
     /// # Errors
     /// Returns an earlier read failure once it is clear that no schema change caused it.
-    pub fn settle_doubts(&mut self, at: &BinlogPosition) -> Result<(), Error> {
+    pub fn check_failed_reads(&mut self, at: &BinlogPosition) -> Result<(), Error> {
         match self.doubts.iter().position(|(position, _)| is_at_or_after(at, position)) {
             Some(index) => Err(self.doubts.swap_remove(index).1),
             None => Ok(()),

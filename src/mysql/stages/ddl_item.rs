@@ -7,8 +7,8 @@
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::table::foreign_index::implicit_indexes;
@@ -49,7 +49,7 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchem
     if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation && indexed.is_none() {
         return Ok(());
     }
-    let mut session = session_behind(ddl, spec, source_uuid).await?;
+    let mut session = session_after(ddl, spec, source_uuid).await?;
     if let Some(schema) = schema.filter(|_| is_new_schema || lacks_collation) {
         if is_own_schema(&mut session, spec, ddl, &schema).await? {
             ddl.steps.clear();
@@ -100,15 +100,15 @@ pub(crate) async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result
 async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema: &str) -> Result<bool, Error> {
     let is_mark = ddl.defined_table().is_some_and(meta_schema::is_shadow_mark);
     Ok(is_mark
-        || ProtectedSchemas::of_job(spec.sink.meta_schema()).contains(schema)
-        || tables::is_of_peer(session, schema).await?)
+        || ProtectedSchemas::for_job(spec.sink.meta_schema()).contains(schema)
+        || tables::is_meta_schema(session, schema).await?)
 }
 
 /// Returns a session on the source, after waiting until the schema change is visible there.
-pub(super) async fn session_behind(ddl: &Ddl, spec: &JobSpec, source_uuid: &str) -> Result<Session, Error> {
+pub(super) async fn session_after(ddl: &Ddl, spec: &JobSpec, source_uuid: &str) -> Result<Session, Error> {
     let mut session = session::connect(&spec.source.endpoint).await?;
     check_server(session.address(), session.server_uuid(), source_uuid)?;
-    positions::require_visible(&mut session, &GtidSet::from_iter([ddl.gtid.clone()])).await?;
+    positions::require_visible(&mut session, &TransactionSet::from_iter([ddl.gtid.clone()])).await?;
     Ok(session)
 }
 
@@ -118,7 +118,7 @@ async fn look_up(
     name: &TableName,
     form: PositionForm,
 ) -> Result<Option<Replacement>, Error> {
-    let found = definitions::of_table(session, spec, name, form).await?;
+    let found = definitions::read_one(session, spec, name, form).await?;
     let Some(table) = found.tables.into_iter().next() else {
         return Ok(None);
     };

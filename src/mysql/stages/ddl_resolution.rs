@@ -78,10 +78,10 @@ impl DdlResolver<'_> {
         // Translate the statement first, because the interpreter understands only MySQL's dialect.
         let (mysql, is_mariadb) = (Flavor::default(), ddl.session.is_mariadb);
         let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
-        let text = &mysql.translated(text, ddl.session.reading(), is_mariadb);
+        let text = &mysql.translated(text, ddl.session.parse_mode(), is_mariadb);
         let collation = &mysql.collation(ddl.schema_collation.as_deref().unwrap_or(DEFAULT_COLLATION));
         let translated = |table: &TableSchema| {
-            let text = mysql.translated(table.create_sql.as_bytes(), DdlSession::default().reading(), is_mariadb);
+            let text = mysql.translated(table.create_sql.as_bytes(), DdlSession::default().parse_mode(), is_mariadb);
             TableSchema {
                 create_sql: String::from_utf8_lossy(&text).into_owned(),
                 ..table.clone()
@@ -107,9 +107,9 @@ impl DdlResolver<'_> {
 
     /// Adds the column defaults and the job's mapping to a table definition.
     async fn completed(&self, mut table: TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
-        let mut session = ddl_item::session_behind(ddl, self.spec, self.source_uuid).await?;
-        table.defaults = Some(defaults::of_definition(&mut session, &table.columns, &table.create_sql).await?);
+        let mut session = ddl_item::session_after(ddl, self.spec, self.source_uuid).await?;
+        table.defaults = Some(defaults::from_definition(&mut session, &table.columns, &table.create_sql).await?);
         session.close().await;
-        with_map(table, &self.spec.scope().wanted(), &[]).map_err(|faults| tables::first(Faults(faults)))
+        with_map(table, &self.spec.scope().selector(), &[]).map_err(|faults| tables::first(Faults(faults)))
     }
 }

@@ -1,7 +1,7 @@
-//! The loop around the merger: takes the reader's events and the copy's rows, and emits one sequence of items.
+//! The loop around the interleaver: takes the reader's events and the copy's rows, and emits one sequence of items.
 //!
 //! Its inputs are `pump`, `chunk_tasks` and the source's heartbeat, and its output goes to `sender`. It reports its position at
-//! each heartbeat. It makes no decisions: the merger owns the order and the state of each chunk, and `chunk_tasks` owns the
+//! each heartbeat. It makes no decisions: the interleaver owns the order and the state of each chunk, and `chunk_tasks` owns the
 //! connections that read them. It ends only with an error; `source_flow` stops it by dropping it.
 
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ use crate::core::job::status::{PreparedWait, SourcePhase};
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gap::GapDetector;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::is_at_or_after;
@@ -33,14 +33,14 @@ use crate::mysql::error::Error;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::ddl_item;
 use crate::mysql::stages::ddl_resolution::DdlResolver;
-use crate::mysql::stages::merger::Merger;
-use crate::mysql::stages::minimal_cut::MinimalCut;
+use crate::mysql::stages::merger::Interleaver;
+use crate::mysql::stages::minimal_cut::ImageMinimizer;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::scope_lookup::ScopeLookup;
 
 /// The stage's position, published at each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MergeView {
+pub struct InterleaveView {
     pub phase: SourcePhase,
     /// The merged transactions, as a GTID set in canonical form.
     pub read: String,
@@ -49,25 +49,25 @@ pub struct MergeView {
     pub is_over: bool,
 }
 
-pub struct MergeArgs {
+pub struct InterleaveArgs {
     /// Determines the order of the sequence.
-    pub merger: Merger,
+    pub interleaver: Interleaver,
     /// Maps and filters items for the target.
     pub projector: Projector,
     /// Reduces changes to the row images that the sink requested.
-    pub minimal: MinimalCut,
+    pub minimal: ImageMinimizer,
     pub tasks: ChunkTasks,
     pub series: CopySeries,
     /// Batches of events from `pump`.
     pub events: ByteReceiver<Vec<ReaderEvent>>,
     pub heartbeats: watch::Receiver<SourceHeartbeat>,
     /// Prepared transactions that wait for their XA COMMIT, for `flow::source::heartbeat`.
-    pub prepared: watch::Sender<GtidSet>,
+    pub prepared: watch::Sender<TransactionSet>,
     pub out: ByteSender<Outgoing>,
     /// True while the sink has paused the copy because the stream is lagging. Pausing cannot block the stream, which waits only
     /// for chunks that are already open.
     pub copy_held: watch::Receiver<bool>,
-    pub view: watch::Sender<MergeView>,
+    pub view: watch::Sender<InterleaveView>,
     /// The job, whose rules decide whether newly created tables are replicated.
     pub spec: JobSpec,
     pub source_uuid: String,
@@ -77,7 +77,7 @@ pub struct MergeArgs {
     pub copy_from: Option<BinlogPosition>,
     pub catalog: Catalog,
     /// Transactions that must be merged before the scope may change.
-    pub unfinished: GtidSet,
+    pub unfinished: TransactionSet,
     pub tables: Arc<Vec<TableSchema>>,
     /// The job's new scope, which ends this stream; `None` while the job still selects the same tables as `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
@@ -87,8 +87,8 @@ pub struct MergeArgs {
 ///
 /// # Errors
 /// Always returns the error that ended the stage.
-pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
-    let stage = MergeStage {
+pub async fn run(args: InterleaveArgs) -> Result<Infallible, FlowError> {
+    let stage = InterleaveStage {
         args,
         is_over: false,
         lookup: None,
@@ -102,8 +102,8 @@ pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
     stage.run().await
 }
 
-struct MergeStage {
-    args: MergeArgs,
+struct InterleaveStage {
+    args: InterleaveArgs,
     /// The stream ended with a schema change or a change of scope. Only heartbeats follow until the sink resumes the stream or
     /// subscribes again.
     is_over: bool,
@@ -125,7 +125,7 @@ struct MergeStage {
     is_idle: Option<bool>,
 }
 
-impl MergeStage {
+impl InterleaveStage {
     async fn run(mut self) -> Result<Infallible, FlowError> {
         let mut items = Vec::new();
         self.follow_scope(true);
@@ -137,7 +137,7 @@ impl MergeStage {
                     let events = events.ok_or(FlowError::Ended { while_: "the binlog was read" })?;
                     for mut event in events.into_item() {
                         self.inspect(&mut event).await?;
-                        self.args.merger.take(event, &mut items).await?;
+                        self.args.interleaver.push(event, &mut items).await?;
                         self.complete(&mut items).await?;
                         // Skip `end_with_scope` and `emit` when they have nothing to do, because their futures are large and most
                         // events need neither.
@@ -156,13 +156,13 @@ impl MergeStage {
                 }
                 done = self.args.tasks.next(), if !self.is_over && !self.args.tasks.is_idle() => {
                     if let Some((table, outcome)) = done? {
-                        self.args.merger.put_read(table, outcome);
+                        self.args.interleaver.put_read(table, outcome);
                     }
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
                 }
                 Ok(()) = self.args.next_scope.changed(), if !self.is_over => self.follow_scope(false),
-                found = looked_up(&mut self.lookup), if !self.is_over => {
+                found = await_lookup(&mut self.lookup), if !self.is_over => {
                     self.found = Some(found?);
                     self.end_with_scope(&mut items).await?;
                     self.emit(&mut items).await?;
@@ -179,7 +179,7 @@ impl MergeStage {
     }
 
     async fn inspect(&mut self, event: &mut ReaderEvent) -> Result<(), Error> {
-        let is_idle = matches!(event, ReaderEvent::Position { position } if position == self.args.merger.position());
+        let is_idle = matches!(event, ReaderEvent::Position { position } if position == self.args.interleaver.position());
         self.is_idle = Some(is_idle && self.is_idle != Some(false));
         match event {
             ReaderEvent::Ddl(ddl) => Box::pin(ddl_item::authenticate_origin(ddl, &self.args.spec)).await,
@@ -190,7 +190,10 @@ impl MergeStage {
     /// Fails if the stream has missed transactions. The next stream diagnoses the cause.
     fn check_gap(&mut self) -> Result<(), Error> {
         let is_idle = self.is_idle.take() == Some(true);
-        let (executed, read) = (&self.args.heartbeats.borrow().executed, self.args.merger.merged().gtids());
+        let (executed, read) = (
+            &self.args.heartbeats.borrow().executed,
+            self.args.interleaver.processed().gtids(),
+        );
         match self.gap.observe(executed, read, is_idle).filter(|_| !self.is_over) {
             None => Ok(()),
             Some(missing) => Err(Error::BrokenStream {
@@ -207,7 +210,7 @@ impl MergeStage {
         let Some(Item::Ddl(ddl)) = items.last_mut() else {
             return Ok(());
         };
-        let MergeArgs {
+        let InterleaveArgs {
             spec,
             tables,
             source_uuid,
@@ -234,12 +237,12 @@ impl MergeStage {
     /// Starts a scope lookup if the job's table selection has changed. If a table is leaving the job, a new stream waits for the
     /// lookup first, because that table's next change may have caused the previous stream to fail.
     fn follow_scope(&mut self, is_beginning: bool) {
-        let MergeArgs {
+        let InterleaveArgs {
             spec,
             tables,
             source_uuid,
             next_scope,
-            merger,
+            interleaver,
             ..
         } = &mut self.args;
         let (scope, next) = (spec.scope(), next_scope.borrow_and_update().clone());
@@ -255,7 +258,7 @@ impl MergeStage {
                 *next,
                 tables.to_vec(),
                 source_uuid.clone(),
-                merger.merged().gtids().clone(),
+                interleaver.processed().gtids().clone(),
             );
             self.lookup = Some(std::future::ready(permitted).and_then(|()| lookup).boxed());
         }
@@ -270,7 +273,7 @@ impl MergeStage {
         // Send the finished transaction first. It then does not wait for the queries to the source, and need not be read again if
         // a query fails.
         self.emit(items).await?;
-        if found.is_old() {
+        if found.is_expired() {
             self.follow_scope(false);
             self.awaits_lookup = true;
             return Ok(());
@@ -284,7 +287,7 @@ impl MergeStage {
             return Ok(());
         }
         let change = found
-            .end(self.args.merger.merged(), self.args.merger.probable_position())
+            .end(self.args.interleaver.processed(), self.args.interleaver.probable_position())
             .await?;
         items.push(Item::Scope(Box::new(change)));
         self.end();
@@ -292,7 +295,7 @@ impl MergeStage {
     }
 
     fn may_change_scope(&self) -> bool {
-        self.args.merger.is_between() && self.args.unfinished.is_subset_of(self.args.merger.merged().gtids())
+        self.args.interleaver.is_at_boundary() && self.args.unfinished.is_subset_of(self.args.interleaver.processed().gtids())
     }
 
     fn end(&mut self) {
@@ -302,28 +305,28 @@ impl MergeStage {
 
     /// Advances the copy as far as is currently possible.
     fn advance(&mut self, items: &mut Vec<Item>) -> Result<(), Error> {
-        let MergeArgs {
-            merger,
+        let InterleaveArgs {
+            interleaver,
             tasks,
             copy_held,
             copy_from,
             ..
         } = &mut self.args;
-        if self.is_over || merger.copy().is_done() {
+        if self.is_over || interleaver.copy().is_done() {
             return Ok(());
         }
-        tasks.settle_doubts(merger.position())?;
-        merger.end_chunks(items)?;
-        if !merger.is_between() {
+        tasks.check_failed_reads(interleaver.position())?;
+        interleaver.end_chunks(items)?;
+        if !interleaver.is_at_boundary() {
             return Ok(());
         }
         let is_early = copy_from
             .as_ref()
-            .is_some_and(|from| !is_at_or_after(merger.position(), from));
+            .is_some_and(|from| !is_at_or_after(interleaver.position(), from));
         if is_early || *copy_held.borrow() {
             return Ok(());
         }
-        tasks.start(merger);
+        tasks.start(interleaver);
         Ok(())
     }
 
@@ -333,7 +336,7 @@ impl MergeStage {
                 self.args.series.closed(chunk);
             }
             let projected = self.args.projector.project(item).await?;
-            let outgoing = Outgoing::Item(self.args.minimal.cut(projected)?);
+            let outgoing = Outgoing::Item(self.args.minimal.minimize(projected)?);
             send(&self.args.out, outgoing).await?;
         }
         Ok(())
@@ -341,19 +344,19 @@ impl MergeStage {
 
     /// Publishes the stage's position. Also reports the set of prepared transactions to the sink if that set has changed.
     async fn report(&mut self) -> Result<(), FlowError> {
-        let merger = &self.args.merger;
-        let phase = if merger.copy().is_done() {
+        let interleaver = &self.args.interleaver;
+        let phase = if interleaver.copy().is_done() {
             SourcePhase::Streaming
         } else {
             SourcePhase::Copying
         };
-        self.args.view.send_replace(MergeView {
+        self.args.view.send_replace(InterleaveView {
             phase,
-            read: merger.merged().to_string(),
-            position: merger.position().clone(),
+            read: interleaver.processed().to_string(),
+            position: interleaver.position().clone(),
             is_over: self.is_over,
         });
-        let waiting = merger.waiting_view();
+        let waiting = interleaver.waiting_view();
         if self.reported_wait != waiting {
             self.reported_wait.clone_from(&waiting);
             send(&self.args.out, Outgoing::Prepared(waiting)).await?;
@@ -362,15 +365,17 @@ impl MergeStage {
     }
 
     fn publish_prepared(&self) {
-        let MergeArgs { merger, prepared, .. } = &self.args;
-        if merger.has_waiting() || !prepared.borrow().is_empty() {
-            prepared.send_replace(merger.waiting());
+        let InterleaveArgs {
+            interleaver, prepared, ..
+        } = &self.args;
+        if interleaver.has_waiting() || !prepared.borrow().is_empty() {
+            prepared.send_replace(interleaver.waiting());
         }
     }
 }
 
 /// Waits for the lookup to finish, or forever if none is running. Cancel-safe.
-async fn looked_up(lookup: &mut Option<BoxFuture<'static, Result<ScopeLookup, Error>>>) -> Result<ScopeLookup, Error> {
+async fn await_lookup(lookup: &mut Option<BoxFuture<'static, Result<ScopeLookup, Error>>>) -> Result<ScopeLookup, Error> {
     let Some(running_lookup) = lookup else {
         return std::future::pending().await;
     };

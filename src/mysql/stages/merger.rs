@@ -1,6 +1,6 @@
 //! Merges the stream and the chunks of the copy into one order (docs/algorithms/copy.md).
 //!
-//! `merge_stage` drives it with the reader's events and the rows that `chunk_tasks` read. `core::copy::copy_state` decides what
+//! `interleave_stage` drives it with the reader's events and the rows that `chunk_tasks` read. `core::copy::copy_state` decides what
 //! happens to each change. This module assembles transactions, asks the server for the order of keys, and opens and closes chunks
 //! between transactions. It holds one part of a transaction, and the open chunks, whose size is bounded.
 
@@ -14,9 +14,9 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::status::PreparedWait;
 use crate::core::row::change::{Change, Key, memory_bytes};
 use crate::core::row::layout::RowError;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::item::{Item, TxnPart};
-use crate::core::stream::log_details::{LogDetails, RowPlace};
+use crate::core::stream::log_details::{LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, OldRows};
@@ -33,28 +33,28 @@ use crate::mysql::stages::source_start::schema_id;
 
 #[derive(Debug)]
 struct OpenTxn {
-    gtid: Gtid,
+    gtid: TransactionId,
     commit_us: u64,
     is_begun: bool,
     /// Changes buffered for the next part, until it is known whether that part is the last.
     pending: Vec<Change>,
     pending_bytes: u64,
     /// The prepared XA transaction that this transaction commits or rolls back, if any.
-    prepared: Option<Gtid>,
+    prepared: Option<TransactionId>,
     /// The servers that this transaction passed through before the source.
     origin: Origin,
     /// Whether the loop guard found that this transaction has already been on the target.
     is_returning: bool,
-    acknowledged: Option<Arc<GtidSet>>,
+    acknowledged: Option<Arc<TransactionSet>>,
     /// The details of the pending changes; `None` if the reader gives none.
     details: Option<LogDetails>,
     /// The binlog location of the next change, if there are details.
-    next_place: RowPlace,
+    next_place: RowLocation,
 }
 
 impl OpenTxn {
     /// Returns the binlog locations of the next `changes` changes; empty if the reader provides no details.
-    fn next_places(&mut self, changes: usize) -> Vec<RowPlace> {
+    fn next_places(&mut self, changes: usize) -> Vec<RowLocation> {
         let count = if self.details.is_some() { changes } else { 0 };
         let next = || {
             let place = self.next_place.clone();
@@ -71,37 +71,37 @@ const PART_BYTES: u64 = 1 << 20;
 
 /// The state between two events. Methods that open or close chunks must be called between two transactions.
 #[derive(Debug)]
-pub struct Merger {
+pub struct Interleaver {
     copy: CopyState,
     /// Tables with [`OldRows::Published`]. All changes to these tables are sent, even to keys that have not been copied yet.
     published: HashSet<SchemaId>,
     oracle: KeyOracle,
     /// All transactions that were merged.
-    merged: Position,
+    processed: Position,
     position: BinlogPosition,
     /// Estimated stream position, used until the first event arrives.
     hint: BinlogPosition,
     txn: Option<OpenTxn>,
     /// Prepared XA transactions, in the order of the stream. They count as merged, but not as applied before their XA COMMIT.
-    waiting: Vec<Waiting>,
+    waiting: Vec<PreparedXa>,
     /// `server_uuid` of the target; `None` if the job has no loop guard.
     guarded_target: Option<String>,
     /// Other servers of the target's site, which may appear in origins instead of the target.
     former_targets: Vec<String>,
     /// The value of `TxnPart::acknowledged` for the next transaction.
-    acknowledged: Option<Arc<GtidSet>>,
+    acknowledged: Option<Arc<TransactionSet>>,
 }
 
 /// A prepared XA transaction that has not ended.
 #[derive(Debug)]
-struct Waiting {
-    gtid: Gtid,
+struct PreparedXa {
+    gtid: TransactionId,
     xid: String,
     prepared_us: u64,
 }
 
-impl Merger {
-    /// Creates a merger for a stream that begins after `from`; `copy` is the target's copy progress for each table.
+impl Interleaver {
+    /// Creates an interleaver for a stream that begins after `from`; `copy` is the target's copy progress for each table.
     pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
         let published = copy.iter().filter(|row| row.old_rows == OldRows::Published);
         let id_of = |row: &CopyRow| tables.iter().position(|table| table.name == row.table).map(schema_id);
@@ -109,7 +109,7 @@ impl Merger {
             copy: CopyState::new(tables, copy),
             published: published.filter_map(id_of).collect(),
             oracle: KeyOracle::new(source.clone()),
-            merged: from,
+            processed: from,
             position: BinlogPosition::default(),
             hint: BinlogPosition::default(),
             txn: None,
@@ -130,7 +130,7 @@ impl Merger {
     /// Otherwise two jobs in opposite directions would replicate them back and forth forever (docs/algorithms/two-way.md). Such
     /// changes are still folded into open chunks.
     #[must_use]
-    pub fn guarding(mut self, server_uuid: Option<String>) -> Self {
+    pub fn with_loop_guard(mut self, server_uuid: Option<String>) -> Self {
         self.guarded_target = server_uuid;
         self
     }
@@ -143,7 +143,7 @@ impl Merger {
 
     /// Completes an origin for the loop guard by adding the server named in the GTID. Also adds the target if the change has
     /// passed through another server of the target's site.
-    fn guarded(&self, origin: Origin, gtid: &Gtid) -> Origin {
+    fn guarded(&self, origin: Origin, gtid: &TransactionId) -> Origin {
         let Some(target) = &self.guarded_target else { return origin };
         let origin = origin.with_gtid_server(gtid);
         match self.former_targets.iter().any(|server| origin.contains(server)) {
@@ -154,13 +154,13 @@ impl Merger {
 
     /// Sets the transactions that the job's `reverse_job` had applied at the point where the stream begins.
     #[must_use]
-    pub fn acknowledging(mut self, acknowledged: Option<GtidSet>) -> Self {
+    pub fn with_acknowledged(mut self, acknowledged: Option<TransactionSet>) -> Self {
         self.acknowledged = acknowledged.map(Arc::new);
         self
     }
 
     #[must_use]
-    pub(crate) fn starting_near(self, hint: BinlogPosition) -> Self {
+    pub(crate) fn with_position_hint(self, hint: BinlogPosition) -> Self {
         Self { hint, ..self }
     }
 
@@ -180,13 +180,13 @@ impl Merger {
 
     /// Returns all transactions merged so far, whether they were emitted, folded into a chunk or dropped. This is `W` in
     /// docs/algorithms/copy.md.
-    pub fn merged(&self) -> &Position {
-        &self.merged
+    pub fn processed(&self) -> &Position {
+        &self.processed
     }
 
     /// Prepared transactions that were merged and wait for their XA COMMIT.
-    pub fn waiting(&self) -> GtidSet {
-        let mut set = GtidSet::default();
+    pub fn waiting(&self) -> TransactionSet {
+        let mut set = TransactionSet::default();
         for waiting in &self.waiting {
             set.add(&waiting.gtid);
         }
@@ -213,7 +213,7 @@ impl Merger {
     }
 
     /// Whether no transaction is open, so that chunks may open and close.
-    pub fn is_between(&self) -> bool {
+    pub fn is_at_boundary(&self) -> bool {
         self.txn.is_none()
     }
 
@@ -222,7 +222,7 @@ impl Merger {
     /// # Errors
     /// The server could not be asked for the order of keys, a row does not match its table, or the events do not form
     /// transactions.
-    pub async fn take(&mut self, event: ReaderEvent, out: &mut Vec<Item>) -> Result<(), FlowError> {
+    pub async fn push(&mut self, event: ReaderEvent, out: &mut Vec<Item>) -> Result<(), FlowError> {
         match event {
             ReaderEvent::Begin { gtid, commit_us } => {
                 if self.txn.is_some() {
@@ -239,7 +239,7 @@ impl Merger {
                     is_returning: false,
                     acknowledged: self.acknowledged.clone(),
                     details: None,
-                    next_place: RowPlace::default(),
+                    next_place: RowLocation::default(),
                 });
                 self.set_origin(Origin::default())
             }
@@ -264,7 +264,7 @@ impl Merger {
                     .for_each(|details| details.xid = Some(xid));
                 Ok(())
             }
-            ReaderEvent::Changes { changes, bytes } => self.take_changes(changes, bytes, out).await,
+            ReaderEvent::Changes { changes, bytes } => self.push_changes(changes, bytes, out).await,
             ReaderEvent::Held { .. } | ReaderEvent::Release { .. } => {
                 Err(out_of_order("rows of an XA transaction before its end"))
             }
@@ -277,8 +277,8 @@ impl Merger {
                     .ok_or_else(|| out_of_order("an XA PREPARE outside of a transaction"))?;
                 txn.gtid.end_at(&position);
                 self.position = position;
-                self.merged.add(&txn.gtid);
-                self.waiting.push(Waiting {
+                self.processed.add(&txn.gtid);
+                self.waiting.push(PreparedXa {
                     gtid: txn.gtid,
                     xid,
                     prepared_us: txn.commit_us,
@@ -314,7 +314,12 @@ impl Merger {
         Ok(())
     }
 
-    fn commit(&mut self, position: BinlogPosition, prepared: Option<Gtid>, out: &mut Vec<Item>) -> Result<(), FlowError> {
+    fn commit(
+        &mut self,
+        position: BinlogPosition,
+        prepared: Option<TransactionId>,
+        out: &mut Vec<Item>,
+    ) -> Result<(), FlowError> {
         let mut txn = self
             .txn
             .take()
@@ -336,14 +341,14 @@ impl Merger {
             .next();
         txn.prepared = ended.map(|waiting| waiting.gtid).or(prepared);
         out.push(part(&mut txn, &self.position, true));
-        self.merged.add(&txn.gtid);
+        self.processed.add(&txn.gtid);
         Ok(())
     }
 
-    async fn take_changes(&mut self, mut changes: Vec<Change>, mut bytes: u64, out: &mut Vec<Item>) -> Result<(), FlowError> {
+    async fn push_changes(&mut self, mut changes: Vec<Change>, mut bytes: u64, out: &mut Vec<Item>) -> Result<(), FlowError> {
         let mut places = open_txn(&mut self.txn)?.next_places(changes.len());
         if !self.copy.is_done() {
-            self.ask_key_order(&changes).await?;
+            self.query_key_order(&changes).await?;
             (changes, places) = if open_txn(&mut self.txn)?.details.is_none() {
                 (self.route(changes)?, places)
             } else {
@@ -373,7 +378,7 @@ impl Merger {
         for table in self.copy.take_restarted() {
             if open_txn(&mut self.txn)?.is_begun {
                 let table = self.copy.table(table).expect("its copy was restarted").schema().name.clone();
-                return Err(self.not_cascaded(&RouteError::Cascade { table }).into());
+                return Err(self.cascade_error(&RouteError::Cascade { table }).into());
             }
             open_txn(&mut self.txn)?.pending.retain(|change| change.table() != table);
             changes.retain(|change| change.table() != table);
@@ -383,15 +388,15 @@ impl Merger {
     }
 
     /// If these changes' keys cannot be compared locally, asks the server how they sort relative to the copy's chunk boundaries.
-    async fn ask_key_order(&mut self, changes: &[Change]) -> Result<(), Error> {
+    async fn query_key_order(&mut self, changes: &[Change]) -> Result<(), Error> {
         let questions = self
             .copy
-            .questions(changes, |table| self.oracle.is_needed(table))
+            .needed_comparisons(changes, |table| self.oracle.is_needed(table))
             .map_err(bad_row)?;
         if !questions.is_empty() {
             let copy = &self.copy;
             let schema_of = |table| copy.table(table).expect("questions are about tables of the copy").schema();
-            Box::pin(self.oracle.ask(&questions, |question| schema_of(question.table))).await?;
+            Box::pin(self.oracle.compare(&questions, |question| schema_of(question.table))).await?;
         }
         Ok(())
     }
@@ -402,13 +407,13 @@ impl Merger {
         let routed = self.copy.route(changes, self.oracle.answers());
         routed.map_err(|error| match error {
             RouteError::Row(error) => bad_row(error),
-            RouteError::Moved { .. } => self.not_whole(&error),
-            RouteError::Cascade { .. } => self.not_cascaded(&error),
+            RouteError::Moved { .. } => self.partial_image_error(&error),
+            RouteError::Cascade { .. } => self.cascade_error(&error),
         })
     }
 
     /// Like `route`, but handles one change at a time, so that each change keeps its binlog location.
-    fn route_each(&mut self, changes: Vec<Change>, places: Vec<RowPlace>) -> Result<(Vec<Change>, Vec<RowPlace>), Error> {
+    fn route_each(&mut self, changes: Vec<Change>, places: Vec<RowLocation>) -> Result<(Vec<Change>, Vec<RowLocation>), Error> {
         let mut kept = (Vec::new(), Vec::new());
         for (change, place) in changes.into_iter().zip(places) {
             let published = self.published.contains(&change.table()).then(|| change.clone());
@@ -418,7 +423,7 @@ impl Merger {
         Ok(kept)
     }
 
-    fn not_whole(&self, error: &RouteError) -> Error {
+    fn partial_image_error(&self, error: &RouteError) -> Error {
         Error::NotReplicable {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
@@ -427,7 +432,7 @@ impl Merger {
         }
     }
 
-    fn not_cascaded(&self, error: &RouteError) -> Error {
+    fn cascade_error(&self, error: &RouteError) -> Error {
         Error::NotReplicable {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
@@ -438,9 +443,9 @@ impl Merger {
         }
     }
 
-    /// Opens a chunk up to `high` and returns its range. `merged()` becomes the chunk's `W0` (docs/algorithms/copy.md).
+    /// Opens a chunk up to `high` and returns its range. `processed()` becomes the chunk's `W0` (docs/algorithms/copy.md).
     pub fn open(&mut self, id: SchemaId, high: Option<Key>) -> KeyRange {
-        debug_assert!(self.is_between(), "chunks open between two transactions");
+        debug_assert!(self.is_at_boundary(), "chunks open between two transactions");
         let low = self.copy.table(id).and_then(|table| table.cursor().cloned());
         self.copy.open(id, high.clone());
         KeyRange { low, high }
@@ -460,7 +465,7 @@ impl Merger {
     /// # Errors
     /// A row does not match its table, or a table's chunk was discarded and retrying is pointless.
     pub fn end_chunks(&mut self, out: &mut Vec<Item>) -> Result<(), Error> {
-        if self.is_between() {
+        if self.is_at_boundary() {
             out.extend(self.copy.close(&self.position).map_err(bad_row)?);
         }
         for (id, reason) in self.copy.discard_unusable() {
@@ -499,7 +504,7 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
 
 /// Returns the error for a large transaction that originated on the target, when this is discovered only after its first parts
 /// have been sent.
-fn unmarked_large_transaction(gtid: &Gtid) -> Error {
+fn unmarked_large_transaction(gtid: &TransactionId) -> Error {
     Error::NotReplicable {
         gtid: gtid.to_string(),
         found: "a large transaction that originated on the target and was replicated to the source by a job without a loop \

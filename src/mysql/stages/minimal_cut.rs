@@ -1,6 +1,6 @@
 //! Reduces changes to the row images that the sink requested, per table.
 //!
-//! Part of `mysql::stages::merge_stage`. It runs after the projector, as the last step before a change is sent.
+//! Part of `mysql::stages::interleave_stage`. It runs after the projector, as the last step before a change is sent.
 //! `core::row::minimal_image` defines what a reduced change contains. The sink may change its request at any time, so full and
 //! reduced changes of a table may alternate.
 
@@ -18,16 +18,16 @@ use crate::mysql::stages::source_start::schema_id;
 
 /// The tables whose changes can be reduced, and the sink's request.
 #[derive(Debug)]
-pub struct MinimalCut {
+pub struct ImageMinimizer {
     tables: HashMap<SchemaId, (MinimalImages, String)>,
     wanted: watch::Receiver<MinimalTables>,
 }
 
-impl MinimalCut {
+impl ImageMinimizer {
     /// `SchemaId` n is element n of `tables`.
     pub fn new(tables: &[TableSchema], wanted: watch::Receiver<MinimalTables>) -> Self {
         let cut = |(at, table): (usize, &TableSchema)| {
-            let images = MinimalImages::of(table)?;
+            let images = MinimalImages::new(table)?;
             Some((schema_id(at), (images, table.name.to_string())))
         };
         Self {
@@ -40,13 +40,13 @@ impl MinimalCut {
     ///
     /// # Errors
     /// A row does not match its table's definition.
-    pub fn cut(&self, item: Item) -> Result<Item, Error> {
+    pub fn minimize(&self, item: Item) -> Result<Item, Error> {
         let Item::Txn(mut part) = item else { return Ok(item) };
         let wanted = self.wanted.borrow();
         if !wanted.is_empty() {
             let cut = |change: Change| match self.tables.get(&change.table()) {
                 Some((images, name)) if wanted.contains(&change.table()) => {
-                    images.cut(change).map_err(|error| Error::bad_row(name, error))
+                    images.minimize(change).map_err(|error| Error::bad_row(name, error))
                 }
                 _ => Ok(change),
             };

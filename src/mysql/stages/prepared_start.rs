@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
@@ -21,10 +21,10 @@ use crate::mysql::suggested_sql::end_prepared;
 
 /// How long to wait for prepared transactions to end. Applications are assumed to keep a transaction prepared for only
 /// milliseconds.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks. An XA PREPARE enters the executed set slightly before XA RECOVER shows it. The interval must be
 /// longer than that delay, which is one disk write.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits for the transactions that were prepared when the caller read the executed set. Returns two values. The first is the
 /// binlog position at which the copy may begin, or `None` if there were no prepared transactions at any point. The second holds
@@ -32,43 +32,43 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// `Waiting` if a transaction neither ends nor is found in the binlog; or the transactions cannot be listed.
-pub(crate) async fn settle(session: &mut Session) -> Result<(Option<BinlogPosition>, GtidSet), Error> {
+pub(crate) async fn await_prepared(session: &mut Session) -> Result<(Option<BinlogPosition>, TransactionSet), Error> {
     if session.ignores_binlog() {
-        return Ok((None, GtidSet::default()));
+        return Ok((None, TransactionSet::default()));
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut open = open(session).await?;
     if open.is_empty() && !is_xa_used(session).await? {
-        return Ok((None, GtidSet::default()));
+        return Ok((None, TransactionSet::default()));
     }
-    let mut left_out = GtidSet::default();
+    let mut left_out = TransactionSet::default();
     while !open.is_empty() {
         if Instant::now() >= deadline {
-            left_out = known(session, &open).await?;
+            left_out = find_gtids(session, &open).await?;
             break;
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let now = list(session).await?;
         open.retain(|xid| now.contains(xid));
     }
     Ok((Some(binlog_end(session).await?), left_out))
 }
 
-/// Waits like `settle`, but until no transaction is prepared. Used for jobs without a copy.
+/// Waits like `await_prepared`, but until no transaction is prepared. Used for jobs without a copy.
 ///
 /// # Errors
-/// Same as `settle`.
-pub(crate) async fn await_none(session: &mut Session) -> Result<GtidSet, Error> {
-    let deadline = Instant::now() + PATIENCE;
+/// Same as `await_prepared`.
+pub(crate) async fn await_none(session: &mut Session) -> Result<TransactionSet, Error> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut open = open(session).await?;
     while !open.is_empty() {
         if Instant::now() >= deadline {
-            return known(session, &open).await;
+            return find_gtids(session, &open).await;
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         open = list(session).await?;
     }
-    Ok(GtidSet::default())
+    Ok(TransactionSet::default())
 }
 
 /// Returns the transactions that are prepared now. They include all that were prepared when the caller read the executed set and
@@ -78,7 +78,7 @@ pub(crate) async fn await_none(session: &mut Session) -> Result<GtidSet, Error> 
 /// They cannot be listed.
 pub(crate) async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
     if is_xa_used(session).await? {
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
     list(session).await
 }
@@ -90,7 +90,7 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
     let rows = match session.rows::<(i64, i64, i64, Vec<u8>)>("XA RECOVER").await {
         Err(error) if error.server_code() == Some(XA_RECOVER_REFUSED) => {
             return match is_xa_used(session).await? {
-                true => Err(hidden(session.address())),
+                true => Err(missing_privilege(session.address())),
                 false => Ok(Vec::new()),
             };
         }
@@ -98,7 +98,7 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
     };
     rows.iter()
         .map(|(format, global_bytes, _, data)| {
-            Xid::of_recover(*format, *global_bytes, data)
+            Xid::from_recover(*format, *global_bytes, data)
                 .ok_or_else(|| session.unexpected("a damaged row of XA RECOVER", "formatID, lengths and data"))
         })
         .collect()
@@ -108,7 +108,7 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
 ///
 /// # Errors
 /// `Waiting` if the binlog no longer contains them.
-pub(crate) async fn known(session: &mut Session, open: &[Xid]) -> Result<GtidSet, Error> {
+pub(crate) async fn find_gtids(session: &mut Session, open: &[Xid]) -> Result<TransactionSet, Error> {
     if let Some(found) = prepared_search::find(session, open).await? {
         return Ok(found);
     }
@@ -125,7 +125,7 @@ pub(crate) async fn known(session: &mut Session, open: &[Xid]) -> Result<GtidSet
 }
 
 /// Returns the error for a missing `XA RECOVER` privilege. The server's own message misleadingly suggests damaged data.
-fn hidden(address: &str) -> Error {
+fn missing_privilege(address: &str) -> Error {
     Error::Unsuitable {
         object: address.to_owned(),
         found: "prepared XA transactions are not visible to this account, and applications use XA on this server".into(),

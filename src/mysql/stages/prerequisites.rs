@@ -4,7 +4,7 @@
 //! it when it starts. The checks are in `mysql::preflight`; this module only acts on their results.
 
 use crate::core::check::finding::Severity;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::check::table_plan::{TablePlan, TablesPlan};
 use crate::core::fault::Faults;
 use crate::core::job::spec::{JobSpec, Task};
@@ -56,12 +56,12 @@ pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
                     .zip(estimates)
                     .map(|(table, rows)| TablePlan {
                         topic: spec.sink.topic_of(table),
-                        ..TablePlan::of(table, rows)
+                        ..TablePlan::new(table, rows)
                     })
                     .collect(),
             ),
             faults: Vec::new(),
-            own: tables.iter().map(Own::of_table).collect(),
+            own: tables.iter().map(JobTableInfo::from_table).collect(),
         },
         Ok(Err(Faults(faults))) => TablesPlan::unknown(faults),
         Err(error) => TablesPlan::unknown(vec![error.fault()]),

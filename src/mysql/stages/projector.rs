@@ -1,6 +1,6 @@
-//! Transforms the merger's output for the target: maps columns, filters rows, and drops skipped kinds of change.
+//! Transforms the interleaver's output for the target: maps columns, filters rows, and drops skipped kinds of change.
 //!
-//! It runs after the merger and before the sender, because ordering and the copy need whole source rows.
+//! It runs after the interleaver and before the sender, because ordering and the copy need whole source rows.
 //! `core::scope::projection` decides what happens to a row. If only the source server can evaluate a filter, the server is
 //! queried first, for all rows of an item at once (`mysql::source::chunks::filter_oracle`).
 
@@ -10,13 +10,13 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::change::Row;
 use crate::core::row::layout::RowError;
 use crate::core::scope::projection::{Projection, ProjectionError};
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::item::{Chunk, Item, TxnPart};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
-use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuestion};
+use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::mysql::stages::source_start::schema_id;
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Projector {
         let mut mapped = HashMap::new();
         for (at, table) in tables.iter().enumerate() {
             let name = table.name.to_string();
-            let projection = Projection::of(table).map_err(|reason| Error::bad_row(&name, reason))?;
+            let projection = Projection::new(table).map_err(|reason| Error::bad_row(&name, reason))?;
             if let Some(projection) = projection {
                 mapped.insert(schema_id(at), Mapped { name, projection });
             }
@@ -62,7 +62,7 @@ impl Projector {
         }
         let questions = questions(&self.tables, &item)?;
         if !questions.is_empty() {
-            Box::pin(self.oracle.ask(questions)).await?;
+            Box::pin(self.oracle.evaluate(questions)).await?;
         }
         Ok(match item {
             Item::Txn(part) => Item::Txn(self.part(part)?),
@@ -80,7 +80,7 @@ impl Projector {
             let projected = match self.tables.get(&id) {
                 Some(table) => {
                     let projected = table.projection.change(change, |row| self.passes(id, table, row));
-                    projected.map_err(|error| not_projected(table, error, &part.gtid))?
+                    projected.map_err(|error| projection_error(table, error, &part.gtid))?
                 }
                 None => Some(change),
             };
@@ -116,30 +116,30 @@ impl Projector {
         let Some(filter) = table.projection.filter() else {
             return Ok(true);
         };
-        match filter.decides(row)? {
+        match filter.evaluate(row)? {
             Some(passes) => Ok(passes),
             None => Ok(self
                 .oracle
-                .answer(id, filter.constants(row)?)
+                .cached(id, filter.constants(row)?)
                 .expect("every row that is not decided was asked before")),
         }
     }
 }
 
 /// The rows of an item for which only the server can evaluate the filter.
-fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<Vec<FilterQuestion<'a>>, Error> {
+fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<Vec<FilterQuery<'a>>, Error> {
     let mut questions = Vec::new();
     let mut judge = |id: SchemaId, row: &Row| {
         let Some(table) = tables.get(&id) else { return Ok(()) };
         let Some(filter) = table.projection.filter() else {
             return Ok(());
         };
-        let asked = match filter.decides(row) {
+        let asked = match filter.evaluate(row) {
             Ok(Some(_)) => return Ok(()),
             Ok(None) => filter.constants(row),
             Err(error) => Err(error),
         };
-        questions.push(FilterQuestion {
+        questions.push(FilterQuery {
             table: id,
             filter,
             constants: asked.map_err(|error| Error::bad_row(&table.name, error))?,
@@ -150,8 +150,8 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
         Item::Txn(part) => {
             for change in &part.changes {
                 let Some(table) = tables.get(&change.table()) else { continue };
-                let judged = table.projection.judged(change);
-                for row in judged.map_err(|error| not_projected(table, error, &part.gtid))? {
+                let judged = table.projection.rows_to_filter(change);
+                for row in judged.map_err(|error| projection_error(table, error, &part.gtid))? {
                     judge(change.table(), &row)?;
                 }
             }
@@ -162,7 +162,7 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
     Ok(questions)
 }
 
-fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
+fn projection_error(table: &Mapped, error: ProjectionError, gtid: &TransactionId) -> Error {
     match error {
         ProjectionError::Row(error) => Error::bad_row(&table.name, error),
         error @ (ProjectionError::Lacks { .. } | ProjectionError::Enters) => Error::NotReplicable {

@@ -1,4 +1,4 @@
-//! Pulls events from the reader and passes them to the merge stage in batches. Rows of XA transactions are held here until
+//! Pulls events from the reader and passes them to the interleave stage in batches. Rows of XA transactions are held here until
 //! their transaction ends.
 //!
 //! Started by `source_flow`. It makes no decisions: the reader decides which rows are held, and when they are released.
@@ -6,7 +6,7 @@
 use futures_util::FutureExt;
 
 use crate::core::row::change::memory_bytes;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteSender;
@@ -16,22 +16,22 @@ use crate::mysql::stages::change_reader::ChangeReader;
 use crate::mysql::stages::xa_spill::{Replay, XaSpill};
 use crate::store::spill::SpillFolder;
 
-/// Maximum events per batch. Events that are already available are batched, so that the merge stage wakes up only once for them.
-const EVENTS_AT_ONCE: usize = 256;
-const EVENT_BYTES_AT_ONCE: u64 = 256 << 10;
+/// Maximum events per batch. Events that are already available are batched, so that the interleave stage wakes up only once for them.
+const EVENTS_PER_BATCH: usize = 256;
+const EVENT_BYTES_PER_BATCH: u64 = 256 << 10;
 /// Overhead charged per event in the queue, in addition to the bytes of its rows.
 const EVENT_BYTES: u64 = 64;
 
-/// Moves events from a reader to the merge stage.
+/// Moves events from a reader to the interleave stage.
 pub(crate) struct Pump {
     series: ReaderSeries,
     spill: XaSpill,
     out: ByteSender<Vec<ReaderEvent>>,
-    /// The next batch for the merge stage, and its size in bytes.
+    /// The next batch for the interleave stage, and its size in bytes.
     ready: Vec<ReaderEvent>,
     ready_bytes: u64,
     /// The GTID of the most recent `Begin` event.
-    begun: Option<Gtid>,
+    begun: Option<TransactionId>,
 }
 
 impl Pump {
@@ -46,11 +46,11 @@ impl Pump {
         }
     }
 
-    /// Forwards events to the merge stage until a schema change arrives, because the reader's table definitions are then out of
+    /// Forwards events to the interleave stage until a schema change arrives, because the reader's table definitions are then out of
     /// date.
     ///
     /// # Errors
-    /// The merge stage has ended, or the reader failed. If the reader failed, all earlier events have been forwarded.
+    /// The interleave stage has ended, or the reader failed. If the reader failed, all earlier events have been forwarded.
     pub(crate) async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
         loop {
             let mut next = Some(reader.next().await);
@@ -58,20 +58,20 @@ impl Pump {
                 match event {
                     Ok(event) => {
                         let is_end = matches!(event, ReaderEvent::Ddl(_));
-                        self.take(event).await?;
+                        self.push(event).await?;
                         if is_end {
-                            return self.hand_over().await;
+                            return self.flush().await;
                         }
                     }
                     Err(error) => {
-                        self.hand_over().await?;
+                        self.flush().await?;
                         return Err(error.into());
                     }
                 }
-                let is_full = self.ready.len() >= EVENTS_AT_ONCE || self.ready_bytes >= EVENT_BYTES_AT_ONCE;
+                let is_full = self.ready.len() >= EVENTS_PER_BATCH || self.ready_bytes >= EVENT_BYTES_PER_BATCH;
                 next = if is_full { None } else { reader.next().now_or_never() };
             }
-            self.hand_over().await?;
+            self.flush().await?;
         }
     }
 
@@ -79,7 +79,7 @@ impl Pump {
         self.out
     }
 
-    async fn take(&mut self, event: ReaderEvent) -> Result<(), FlowError> {
+    async fn push(&mut self, event: ReaderEvent) -> Result<(), FlowError> {
         match event {
             ReaderEvent::Held { gtid, changes } => {
                 // Count held XA rows towards the batch size, so that earlier events are not delayed until the end of a large
@@ -88,7 +88,7 @@ impl Pump {
                 return Box::pin(self.spill.put(&gtid, changes)).await;
             }
             ReaderEvent::Release { gtid, covered } => {
-                self.hand_over().await?;
+                self.flush().await?;
                 let replay = Box::pin(self.spill.take(&gtid)).await?;
                 return Box::pin(self.release(replay, &covered)).await;
             }
@@ -111,7 +111,7 @@ impl Pump {
             if !changes.is_empty() {
                 let bytes = memory_bytes(&changes);
                 self.add(ReaderEvent::Changes { changes, bytes });
-                self.hand_over().await?;
+                self.flush().await?;
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Pump {
         self.ready.push(event);
     }
 
-    async fn hand_over(&mut self) -> Result<(), FlowError> {
+    async fn flush(&mut self) -> Result<(), FlowError> {
         if self.ready.is_empty() {
             return Ok(());
         }

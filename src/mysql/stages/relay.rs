@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::address;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -26,7 +26,7 @@ use crate::store::relay_log::{FRAME_BYTES, RelayLog, RelaySegment};
 /// deleted, and each segment starts a new binlog dump.
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Interval at which recorded events are synced to disk.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Generous estimates of the disk space needed per frame and per index, in addition to the recorded binlog bytes.
 const FRAME_OVERHEAD: u64 = 64;
 const INDEX_BYTES: u64 = 16 << 10;
@@ -35,7 +35,7 @@ const EVENTS_AHEAD: usize = 4;
 
 /// Returns the transactions in `applied`, plus the unbroken run of later transactions in the relay log. Segments recorded from
 /// other servers are ignored, because a binlog position is valid only on its own server.
-pub(crate) fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> GtidSet {
+pub(crate) fn coverage(log: &RelayLog, server_uuid: &str, applied: &TransactionSet) -> TransactionSet {
     let mut reached = applied.clone();
     for segment in block_in_place(|| log.segments()) {
         if follows(&segment, server_uuid, &reached) {
@@ -46,7 +46,7 @@ pub(crate) fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> Gti
 }
 
 /// Checks that the source's history still matches the transactions that the relay log recorded after `applied`.
-pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &GtidSet) -> Result<(), Error> {
+pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &TransactionSet) -> Result<(), Error> {
     let is_needed =
         |segment: &RelaySegment| segment.server_uuid == history.extent.server_uuid && !segment.gtids.is_subset_of(applied);
     match block_in_place(|| log.segments()).into_iter().rfind(is_needed) {
@@ -59,7 +59,7 @@ pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied:
     }
 }
 
-fn follows(segment: &RelaySegment, server_uuid: &str, received: &GtidSet) -> bool {
+fn follows(segment: &RelaySegment, server_uuid: &str, received: &TransactionSet) -> bool {
     segment.server_uuid == server_uuid && segment.from.is_subset_of(received) && !segment.gtids.is_subset_of(received)
 }
 
@@ -82,7 +82,7 @@ pub(crate) async fn record(
     };
     verify(log, &history, &options.from).await?;
     let server_uuid = history.extent.server_uuid;
-    let (old, from) = (block_in_place(|| log.segments()), reach(log, &server_uuid, &options.from));
+    let (old, from) = (block_in_place(|| log.segments()), coverage(log, &server_uuid, &options.from));
     let mut segment = RelaySegment {
         number: old.last().map_or(1, |last| last.number + 1),
         server_uuid,
@@ -111,8 +111,8 @@ pub(crate) async fn record(
         if total > room {
             return Ok(false);
         }
-        let is_over = recorder.is_between() && total >= SEGMENT_BYTES.min(bytes_max / 8);
-        let is_due = is_over || segment.bytes > committed.1 && committed.0.elapsed() >= COMMIT_EVERY;
+        let is_over = recorder.is_at_boundary() && total >= SEGMENT_BYTES.min(bytes_max / 8);
+        let is_due = is_over || segment.bytes > committed.1 && committed.0.elapsed() >= COMMIT_INTERVAL;
         if is_due || pending.len() >= FRAME_BYTES {
             block_in_place(|| file.append(&std::mem::take(&mut pending)))?;
             written = total;

@@ -1,6 +1,6 @@
 //! Determines which source tables are affected when a job's table selection changes (docs/algorithms/copy.md#scope).
 //!
-//! `merge_stage` uses it in two steps. The slow step, `begin`, runs while the stream continues with the old set of tables. The
+//! `interleave_stage` uses it in two steps. The slow step, `begin`, runs while the stream continues with the old set of tables. The
 //! quick step, `end`, runs while merging is paused between two transactions, and returns the definitions that are valid at that
 //! point of the stream.
 
@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::table_map::with_map;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Replacement;
-use crate::core::stream::scope_change::{ConcernedTables, ScopeChange};
+use crate::core::stream::scope_change::{AffectedTables, ScopeChange};
 use crate::core::table::definition::without_counter;
 use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -23,7 +23,7 @@ use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::definitions::{DefinitionReader, Definitions, Which};
+use crate::mysql::source::definitions::{DefinitionReader, Definitions, TableSubset};
 use crate::mysql::source::schema_changes::SchemaChanges;
 use crate::mysql::source::session;
 use crate::mysql::source::session::check_server;
@@ -48,13 +48,13 @@ pub struct ScopeLookup {
     spec: JobSpec,
     /// The tables of the job as the target has them.
     known: Vec<TableSchema>,
-    concerned: ConcernedTables,
+    concerned: AffectedTables,
     made_at: Instant,
 }
 
 impl ScopeLookup {
     /// Finds the tables that the new scope `next` affects, and reads their definitions. `spec` is the current job, `known`
-    /// are its tables as the target has them, `source_uuid` identifies the stream's server, and `merged` is a position on
+    /// are its tables as the target has them, `source_uuid` identifies the stream's server, and `processed` is a position on
     /// that server.
     ///
     /// # Errors
@@ -64,11 +64,11 @@ impl ScopeLookup {
         next: JobScope,
         known: Vec<TableSchema>,
         source_uuid: String,
-        merged: GtidSet,
+        processed: TransactionSet,
     ) -> Result<Self, Error> {
         let mut session = session::connect(&spec.source.endpoint).await?;
         check_server(session.address(), session.server_uuid(), &source_uuid)?;
-        let form = session.flavor().form_of(&merged);
+        let form = session.flavor().form_of(&processed);
         let mut lookup = Self {
             reader: DefinitionReader::from_now(&mut session, form).await?,
             form,
@@ -76,7 +76,7 @@ impl ScopeLookup {
             before: spec.scope(),
             spec: spec.with_scope(&next),
             known,
-            concerned: ConcernedTables::default(),
+            concerned: AffectedTables::default(),
             made_at: Instant::now(),
         };
         lookup.find_tables().await?;
@@ -86,41 +86,41 @@ impl ScopeLookup {
 
     /// Returns whether the lookup has expired. `end` would be slow for an old lookup, because it reads the binlog written since
     /// then.
-    pub fn is_old(&self) -> bool {
+    pub fn is_expired(&self) -> bool {
         self.made_at.elapsed() > AGE_MAX
     }
 
     /// Returns the transactions that the stream must process before the scope change can apply; `None` if it need not wait. It
     /// must wait if the change resyncs a table that the job does not know yet, because the stream has not reached that table's
     /// `CREATE` or `RENAME` and so lacks its definition.
-    pub async fn premature_until(&mut self) -> Result<Option<GtidSet>, Error> {
+    pub async fn premature_until(&mut self) -> Result<Option<TransactionSet>, Error> {
         let scope = self.spec.scope();
         let is_ahead = |name: &TableName| {
             self.before.effect(&scope, name) == Some(ScopeEffect::CopiedAgain)
                 && self.known.iter().all(|table| table.name != *name)
         };
-        let ConcernedTables { copied, leaving } = &self.concerned;
+        let AffectedTables { copied, leaving } = &self.concerned;
         if !leaving.is_empty() || !copied.iter().any(is_ahead) {
             return Ok(None);
         }
         Ok(Some(positions::executed(&mut self.session, self.form).await?))
     }
 
-    /// Returns the scope change as of `merged`. Nothing may be merged meanwhile, or a statement that alters one of the tables
+    /// Returns the scope change as of `processed`. Nothing may be merged meanwhile, or a statement that alters one of the tables
     /// would be lost. Tables created since `begin` are included, because the stream has ignored them so far.
     ///
     /// # Errors
     /// Same as `begin`.
-    pub async fn end(mut self, merged: &Position, position: &BinlogPosition) -> Result<ScopeChange, Error> {
-        positions::require_visible(&mut self.session, merged.gtids()).await?;
+    pub async fn end(mut self, processed: &Position, position: &BinlogPosition) -> Result<ScopeChange, Error> {
+        positions::require_visible(&mut self.session, processed.gtids()).await?;
         let read = self.find_tables().await?;
-        let missing = read.executed.subtract(merged.gtids());
+        let missing = read.executed.subtract(processed.gtids());
         // With a file position, the size of the backlog is unknown, so the backlog is always searched.
         let (mut copied, backlog) = (Vec::new(), missing.transactions().unwrap_or(1));
         for name in self.concerned.copied.clone() {
             let present = read.tables.iter().find(|table| table.name == name);
             let (table, since) = match (self.logged_definition(&name, present, position, backlog).await?, present) {
-                (Some(logged), _) => (logged, GtidSet::default()),
+                (Some(logged), _) => (logged, TransactionSet::default()),
                 (None, Some(present)) => (present.clone(), read.executed.clone()),
                 (None, None) => continue,
             };
@@ -158,7 +158,7 @@ impl ScopeLookup {
         backlog: u64,
     ) -> Result<Option<TableSchema>, Error> {
         let known = self.known.iter().find(|table| table.name == *name).cloned();
-        let Some(Ok(known)) = known.map(|known| with_map(known, &self.spec.scope().wanted(), &[])) else {
+        let Some(Ok(known)) = known.map(|known| with_map(known, &self.spec.scope().selector(), &[])) else {
             return Ok(None);
         };
         if backlog > SEARCHED_TRANSACTIONS_MAX
@@ -180,8 +180,8 @@ impl ScopeLookup {
     async fn find_tables(&mut self) -> Result<Definitions, Error> {
         let chosen = tables::chosen(&mut self.session, &self.spec).await?.map_err(tables::first)?;
         let found: Vec<TableName> = chosen.into_iter().map(|chosen| chosen.name).collect();
-        let concerned = ConcernedTables::of(&self.before, &self.spec.scope(), &self.known, &found);
-        let which = Which::Some(&concerned.copied);
+        let concerned = AffectedTables::new(&self.before, &self.spec.scope(), &self.known, &found);
+        let which = TableSubset::Some(&concerned.copied);
         let read = self.reader.read(&mut self.session, &self.spec, which).await?;
         if concerned != self.concerned {
             let is_other =

@@ -1,4 +1,4 @@
-//! The data path of a source task: reader → pump → merge stage → sender. The heartbeat and the chunk reads run concurrently.
+//! The data path of a source task: reader → pump → interleave stage → sender. The heartbeat and the chunk reads run concurrently.
 //!
 //! The source task's actor starts one flow per subscription. Any failure of the source ends the flow, and the sink subscribes
 //! again. A flow saves no state, because the next flow begins from the target's progress (docs/algorithms/copy.md).
@@ -21,7 +21,7 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{Durable, SentTotals, SourceStatus, TablesRead};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::reader_event::ReaderEvent;
@@ -44,9 +44,9 @@ use crate::mysql::source::session::check_server;
 use crate::mysql::stages::change_reader::ChangeReader;
 use crate::mysql::stages::change_reader::QuietSource;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
-use crate::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
-use crate::mysql::stages::merger::Merger;
-use crate::mysql::stages::minimal_cut::MinimalCut;
+use crate::mysql::stages::merge_stage::{self, InterleaveArgs, InterleaveView};
+use crate::mysql::stages::merger::Interleaver;
+use crate::mysql::stages::minimal_cut::ImageMinimizer;
 use crate::mysql::stages::prerequisites;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
@@ -60,8 +60,8 @@ use crate::transport::stream::Stream;
 use crate::wire::message::SourceToSink;
 
 /// Time allowed for the sender to report to the sink why the flow ended.
-const REPORT_LIMIT: Duration = Duration::from_secs(5);
-/// Queue capacity, both for items waiting for the sender and for event batches waiting for the merger. The memory budget
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Queue capacity, both for items waiting for the sender and for event batches waiting for the interleaver. The memory budget
 /// separately limits their total size in bytes.
 const QUEUE_ITEMS: usize = 4096;
 /// How often the source server is asked to report the end of its binlog while there are no changes.
@@ -69,7 +69,7 @@ const READER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// Heartbeat interval for a subscription that begins with a copy. On an idle source, each chunk has to wait for a heartbeat
 /// (docs/algorithms/copy.md), so frequent heartbeats speed up the copy. The value is an estimate.
 const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
-const STATUS_EVERY: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wall clock as RFC 3339 text, for error reports only.
 pub type WallText = Arc<dyn Fn() -> String + Send + Sync>;
@@ -147,11 +147,11 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     };
     let mut sender = JoinSet::new();
     sender.spawn(sender::run(sending, stop.clone()));
-    let publishing = publish(&watches, out.clone(), SenderWaitSeries::of(&task), &args.status);
+    let publishing = publish(&watches, out.clone(), SenderWaitSeries::new(&task), &args.status);
     let stages = SourceStages {
         task,
         history: SourceHistory {
-            reader: ReaderOptions::of_job(&args.cluster_id, &args.job, 0, GtidSet::default(), READER_HEARTBEAT),
+            reader: ReaderOptions::for_job(&args.cluster_id, &args.job, 0, TransactionSet::default(), READER_HEARTBEAT),
             may_fail_over: args.spec.source.may_fail_over(),
             relay: args.relay,
         },
@@ -176,7 +176,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         () = stop.cancelled() => Ok(()),
         // After a schema or scope change has halted the stream, the sink may close it and subscribe again. That is not an
         // error.
-        sent = joined(&mut sender) => match sent {
+        sent = join_next(&mut sender) => match sent {
             _ if watches.view.borrow().is_over || stop.is_cancelled() => Ok(()),
             sent => sent.and(Err(FlowError::Ended { while_: "the source was read" })),
         },
@@ -206,13 +206,13 @@ async fn report_failure(
     let delivering = async {
         // If the sender is gone, the sink sees the stream end without a reason.
         let _gone = out.send(last, bytes).await;
-        drop(joined(sender).await);
+        drop(join_next(sender).await);
     };
-    drop(timeout(REPORT_LIMIT, delivering).await);
+    drop(timeout(REPORT_TIMEOUT, delivering).await);
 }
 
 /// Returns the result of the next task in a set, and propagates its panic. Waits forever if the set is empty.
-async fn joined<T: 'static>(set: &mut JoinSet<T>) -> T {
+async fn join_next<T: 'static>(set: &mut JoinSet<T>) -> T {
     match set.join_next().await {
         Some(Ok(result)) => result,
         Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -223,11 +223,11 @@ async fn joined<T: 'static>(set: &mut JoinSet<T>) -> T {
 /// Status channels of the stages.
 #[derive(Debug, Default)]
 struct Watches {
-    view: watch::Sender<MergeView>,
+    view: watch::Sender<InterleaveView>,
     sent: watch::Sender<SentTotals>,
     meter: Arc<SenderMeter>,
     durable: watch::Sender<Durable>,
-    prepared: watch::Sender<GtidSet>,
+    prepared: watch::Sender<TransactionSet>,
     copy_held: watch::Sender<bool>,
     tables_read: watch::Sender<Option<TablesRead>>,
     server: watch::Sender<Option<String>>,
@@ -239,13 +239,13 @@ async fn publish(
     mut series: SenderWaitSeries,
     status: &watch::Sender<SourceStatus>,
 ) -> Infallible {
-    let mut ticks = tokio::time::interval(STATUS_EVERY);
+    let mut ticks = tokio::time::interval(STATUS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let view = watches.view.borrow().clone();
         let waits = watches.meter.read(queue.depth().bytes as u64);
-        series.follow(waits);
+        series.update(waits);
         status.send_replace(SourceStatus {
             phase: view.phase,
             read: view.read,
@@ -269,7 +269,7 @@ struct SourceStages {
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
     heartbeats: watch::Sender<SourceHeartbeat>,
-    prepared: watch::Sender<GtidSet>,
+    prepared: watch::Sender<TransactionSet>,
     tables_read: watch::Sender<Option<TablesRead>>,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
@@ -292,7 +292,7 @@ impl SourceStages {
         }
     }
 
-    async fn read(self, progress: Progress, view: watch::Sender<MergeView>) -> Result<Infallible, FlowError> {
+    async fn read(self, progress: Progress, view: watch::Sender<InterleaveView>) -> Result<Infallible, FlowError> {
         compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
@@ -321,10 +321,10 @@ impl SourceStages {
         let (mut scope, mut resumptions) = (Scope::default(), self.resumption.clone());
         loop {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
-            scope = scope.next(tables, &start.copy, Some(self.spec.scope().wanted()), start.catalog.clone());
+            scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());
             tokio::select! {
                 failed = self.stream(&start, scope.clone(), unfinished.clone(), view.clone()) => return failed,
-                Err(error) = joined(&mut clock) => return Err(error.into()),
+                Err(error) = join_next(&mut clock) => return Err(error.into()),
                 Ok(()) = resumptions.changed() => {}
             }
             let resumption = resumptions.borrow_and_update().clone();
@@ -346,11 +346,11 @@ impl SourceStages {
 
     /// Repeats the stream's startup checks for the tables that a schema change renamed or altered.
     async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), Error> {
-        let wanted = self.spec.scope().wanted();
+        let wanted = self.spec.scope().selector();
         let unlogged = changed
             .iter()
             .filter(|table| table.cascades.iter().any(|cascade| cascade.is_unlogged));
-        if let Some(error) = cascades::unfit_among(unlogged, &start.tables, |name| wanted.choice(name).is_some())
+        if let Some(error) = cascades::unsupported_among(unlogged, &start.tables, |name| wanted.choice(name).is_some())
             .into_iter()
             .next()
         {
@@ -374,31 +374,31 @@ impl SourceStages {
         &self,
         start: &Start,
         scope: Scope,
-        unfinished: GtidSet,
-        view: watch::Sender<MergeView>,
+        unfinished: TransactionSet,
+        view: watch::Sender<InterleaveView>,
     ) -> Result<Infallible, FlowError> {
         let endpoint = &self.spec.source.endpoint;
         let (events_out, events) = channel(self.budget_bytes, QUEUE_ITEMS);
         let mut reading = JoinSet::new();
-        let pump = Pump::new(ReaderSeries::of(&self.task), self.spill.clone(), events_out);
+        let pump = Pump::new(ReaderSeries::new(&self.task), self.spill.clone(), events_out);
         if endpoint.ignores_binlog {
             reading.spawn(read_changes(QuietSource::new(COPY_HEARTBEAT), pump));
         } else {
             reading.spawn(read_changes(self.open_reader(start, scope).await?, pump));
         }
-        let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position.clone())
+        let interleaver = Interleaver::new(endpoint, &start.tables, &start.copy, start.position.clone())
             .on_server(start.flavor)
-            .guarding(self.spec.has_loop_guard().then(|| start.target_uuid.clone()))
+            .with_loop_guard(self.spec.has_loop_guard().then(|| start.target_uuid.clone()))
             .with_former_targets((self.guard)().target_site)
-            .acknowledging(start.acknowledged.clone())
-            .starting_near(start.hint.clone());
-        let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);
-        let merging = merge_stage::run(MergeArgs {
-            merger,
+            .with_acknowledged(start.acknowledged.clone())
+            .with_position_hint(start.hint.clone());
+        let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).with_copy_spec(self.spec.source.snapshot);
+        let merging = merge_stage::run(InterleaveArgs {
+            interleaver,
             projector: Projector::new(endpoint.clone(), &start.tables)?,
-            minimal: MinimalCut::new(&start.tables, self.minimal.clone()),
+            minimal: ImageMinimizer::new(&start.tables, self.minimal.clone()),
             tasks,
-            series: CopySeries::of(&self.task),
+            series: CopySeries::new(&self.task),
             events,
             heartbeats: self.heartbeats.subscribe(),
             prepared: self.prepared.clone(),
@@ -415,12 +415,12 @@ impl SourceStages {
         });
         let mut merging = pin!(merging);
         tokio::select! {
-            merged = &mut merging => merged,
-            (error, queue) = joined(&mut reading) => {
+            processed = &mut merging => processed,
+            (error, queue) = join_next(&mut reading) => {
                 // Events read before the error are still sent to the target, so the target stops right before the failed
                 // transaction.
                 drop(queue);
-                drop(timeout(REPORT_LIMIT, merging).await);
+                drop(timeout(REPORT_TIMEOUT, merging).await);
                 Err(error)
             }
         }

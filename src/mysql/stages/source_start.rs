@@ -13,13 +13,13 @@ use tracing::info;
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
 use crate::core::check::guard_context::GuardContext;
-use crate::core::check::overlap::Own;
+use crate::core::check::overlap::JobTableInfo;
 use crate::core::job::skip::SKIPS_MAX;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::job::status::TablesRead;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::{CopyPlan, Item, TxnPart};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -45,12 +45,12 @@ use crate::store::relay_log::RelayLog;
 
 /// Time allowed for the server to catch up if the target has transactions that originated on this server but are not in its
 /// executed set (docs/algorithms/fenced-commit.md#identity).
-const OWN_PATIENCE: Duration = Duration::from_secs(10);
+const OWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time allowed for the server to catch up with the target if all the transactions that it lacks originated on other servers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a job that replicates in the opposite direction to stop. Stopping a job takes 5 s.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where to begin, and the items to send first.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub(crate) struct Start {
     /// `position` as a binlog file and offset. It is only a hint, because it may be empty or refer to another server.
     pub hint: BinlogPosition,
     /// Transactions that an operator asked to skip.
-    pub skips: GtidSet,
+    pub skips: TransactionSet,
     /// The items to send first, starting with the `Table` items. A job without progress then sends `Start`. Any other job sends a
     /// `Reset` for each table whose copy cannot resume.
     pub items: Vec<Item>,
@@ -77,7 +77,7 @@ pub(crate) struct Start {
     /// `server_uuid` of the target.
     pub target_uuid: String,
     /// The value of `TxnPart::acknowledged` at the start of the stream.
-    pub acknowledged: Option<GtidSet>,
+    pub acknowledged: Option<TransactionSet>,
 }
 
 impl Start {
@@ -136,7 +136,7 @@ pub(crate) async fn prepare(
     let mut start = if progress.is_fresh() {
         begin(session, spec, source, tables_read).await?
     } else {
-        go_on(session, spec, progress, source).await?
+        resume_from_progress(session, spec, progress, source).await?
     };
     start.target_uuid = target_uuid;
     let reverse_job = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref());
@@ -152,7 +152,7 @@ pub(crate) async fn prepare(
 }
 
 /// Fails if another job, possibly in another cluster, would replicate these tables back to this source. Retries for
-/// `STOP_PATIENCE` first, in case that job is being stopped.
+/// `STOP_TIMEOUT` first, in case that job is being stopped.
 ///
 /// # Errors
 /// There is such a job, or the server cannot be asked.
@@ -163,8 +163,11 @@ pub(crate) async fn check_circular(
     target_uuid: &str,
     guard: &(dyn Fn() -> GuardContext + Sync),
 ) -> Result<(), Error> {
-    let deadline = Instant::now() + STOP_PATIENCE;
-    let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    let (names, own): (Vec<TableName>, Vec<JobTableInfo>) = tables
+        .iter()
+        .map(|table| (table.name.clone(), JobTableInfo::from_table(table)))
+        .unzip();
     loop {
         let upstream = preflight::upstream(session, &names, Some(target_uuid)).await?;
         let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, &guard().jobs));
@@ -179,11 +182,16 @@ pub(crate) async fn check_circular(
                 fix: finding.fix.to_string(),
             });
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
-async fn go_on(session: &mut Session, spec: &JobSpec, mut progress: Progress, source: &SourceHistory) -> Result<Start, Error> {
+async fn resume_from_progress(
+    session: &mut Session,
+    spec: &JobSpec,
+    mut progress: Progress,
+    source: &SourceHistory,
+) -> Result<Start, Error> {
     let form = session.flavor().form_of(progress.executed.gtids());
     check_form(session, spec, &progress, form).await?;
     check_history(session, &progress, form, source.may_fail_over).await?;
@@ -197,7 +205,7 @@ async fn go_on(session: &mut Session, spec: &JobSpec, mut progress: Progress, so
     {
         relay::verify(log, &logged, progress.executed.gtids()).await?;
     }
-    check_kept(session, progress.executed.gtids(), source.relay.as_ref()).await?;
+    check_retained(session, progress.executed.gtids(), source.relay.as_ref()).await?;
     tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
@@ -226,7 +234,7 @@ async fn go_on(session: &mut Session, spec: &JobSpec, mut progress: Progress, so
 }
 
 /// Advances `progress` past skipped transactions that the server has purged, and returns an empty transaction for each of them.
-fn skip_purged(progress: &mut Progress, purged: &GtidSet) -> Vec<Item> {
+fn skip_purged(progress: &mut Progress, purged: &TransactionSet) -> Vec<Item> {
     let unsendable = progress.skips.subtract(&progress.skips.subtract(purged));
     progress.executed.union(&unsendable);
     let empty = |gtid| TxnPart {
@@ -279,7 +287,7 @@ async fn begin(
     };
     let (copy, copy_from, executed) = if is_copied {
         let copy = copy_rows(session, &tables).await?;
-        let (copy_from, prepared) = prepared_start::settle(session).await?;
+        let (copy_from, prepared) = prepared_start::await_prepared(session).await?;
         (copy, copy_from, executed.subtract(&prepared))
     } else {
         (Vec::new(), None, executed)
@@ -306,7 +314,7 @@ async fn begin(
         copy,
         position,
         hint: BinlogPosition::default(),
-        skips: GtidSet::default(),
+        skips: TransactionSet::default(),
         items,
         copy_from,
         target_uuid: String::new(),
@@ -323,9 +331,9 @@ async fn definitions_now(
     is_copied: bool,
     tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Definitions, Error> {
-    let deadline = Instant::now() + prepared_start::PATIENCE;
+    let deadline = Instant::now() + prepared_start::WAIT_TIMEOUT;
     loop {
-        let found = definitions::of_job(session, spec, tables_read).await?;
+        let found = definitions::read_all(session, spec, tables_read).await?;
         let open = if is_copied {
             Vec::new()
         } else {
@@ -335,13 +343,13 @@ async fn definitions_now(
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            let prepared = prepared_start::known(session, &open).await?;
+            let prepared = prepared_start::find_gtids(session, &open).await?;
             return Ok(Definitions {
                 executed: found.executed.subtract(&prepared),
                 ..found
             });
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -352,7 +360,7 @@ async fn given_start(
     spec: &JobSpec,
     start: &StartPoint,
     reader: &ReaderOptions,
-) -> Result<GtidSet, Error> {
+) -> Result<TransactionSet, Error> {
     let (form, database) = (positions::preferred_form(session).await?, &spec.source.endpoint);
     let set = match start {
         StartPoint::Gtid(set) => start_position::checked_set(session, set).await?,
@@ -364,7 +372,7 @@ async fn given_start(
                 reader,
                 seconds: *seconds,
             }
-            .place()
+            .find_position()
             .await?;
             info!(
                 file = place.file,
@@ -383,7 +391,7 @@ async fn given_start(
 async fn copy_rows(session: &mut Session, tables: &[TableSchema]) -> Result<Vec<CopyRow>, Error> {
     let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
     let estimates = inspect::row_estimates(session, &names).await?;
-    let row = |(name, rows_estimate)| CopyRow::begun(name, rows_estimate);
+    let row = |(name, rows_estimate)| CopyRow::started(name, rows_estimate);
     Ok(names.into_iter().zip(estimates).map(row).collect())
 }
 
@@ -425,7 +433,7 @@ async fn check_form(session: &mut Session, spec: &JobSpec, progress: &Progress, 
     });
     let end = position
         .sources()
-        .find_map(|(log, intervals)| log.place(intervals.last()?.1 + 1));
+        .find_map(|(log, intervals)| log.binlog_position(intervals.last()?.1 + 1));
     if let Some(end) = end.filter(|_| evidence.is_none()) {
         let files = listing::files(session).await?;
         let short = files.iter().find(|(name, size)| *name == end.file && *size < end.offset);
@@ -458,10 +466,10 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
         if missing.is_empty() {
             return Ok(());
         }
-        if may_fail_over && began.elapsed() >= CHECK_EVERY {
+        if may_fail_over && began.elapsed() >= CHECK_INTERVAL {
             // Return a retryable error, so that the job keeps trying. This server may catch up, or another server may come back.
             return Err(Error::Failover {
-                found: format!("{} lacks {} that the job has applied", session.address(), missing.described()).into(),
+                found: format!("{} lacks {} that the job has applied", session.address(), missing.describe()).into(),
                 fix: "the job continues when that server has caught up; if the transactions are lost, see \
                     docs/guides/source-failover.md"
                     .into(),
@@ -473,20 +481,20 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
         let is_own = missing
             .sources()
             .any(|(source, _)| source.server_uuid().is_none_or(|uuid| uuid == session.server_uuid()));
-        if began.elapsed() >= if is_own { OWN_PATIENCE } else { PATIENCE } {
-            let evidence = format!("it lacks {} that the job has applied", missing.described());
+        if began.elapsed() >= if is_own { OWN_TIMEOUT } else { WAIT_TIMEOUT } {
+            let evidence = format!("it lacks {} that the job has applied", missing.describe());
             return Err(history::changed(session.address(), &evidence));
         }
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Checks that the server or the relay log still has every transaction that the target lacks.
-async fn check_kept(session: &mut Session, applied: &GtidSet, log: Option<&RelayLog>) -> Result<(), Error> {
+async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Option<&RelayLog>) -> Result<(), Error> {
     let Some(log) = log else {
         return check_purged(session, applied).await;
     };
-    let reached = relay::reach(log, session.server_uuid(), applied);
+    let reached = relay::coverage(log, session.server_uuid(), applied);
     check_purged(session, &reached).await.map_err(|error| match error {
         Error::Unsuitable { found, fix, .. } => Error::Failover {
             found: format!("{found}, and the relay log on this peer lacks those transactions").into(),
@@ -497,7 +505,7 @@ async fn check_kept(session: &mut Session, applied: &GtidSet, log: Option<&Relay
 }
 
 /// Checks that the server has not purged any transaction that the target lacks.
-async fn check_purged(session: &mut Session, applied: &GtidSet) -> Result<(), Error> {
+async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result<(), Error> {
     let purged = positions::purged(session, session.flavor().form_of(applied))
         .await?
         .subtract(applied);
@@ -515,7 +523,7 @@ async fn check_purged(session: &mut Session, applied: &GtidSet) -> Result<(), Er
         object: session.address().to_owned(),
         found: format!(
             "the binary log for {} has been purged, or was never written",
-            purged.described()
+            purged.describe()
         )
         .into(),
         expected: "a binary log with every transaction that is not on the target".into(),
@@ -533,7 +541,7 @@ mod tests {
     use crate::core::table::schema::ColumnKind;
 
     #[test]
-    fn only_a_table_without_a_key_of_which_a_part_was_copied_begins_anew() {
+    fn only_partly_copied_keyless_table_restarts() {
         let keyed = TableSchema {
             name: TableName::new("s", "keyed"),
             ..table_of(vec![ColumnKind::Year], 1)
@@ -547,7 +555,7 @@ mod tests {
         let row = |name: &str, rows, is_done| CopyRow {
             rows,
             is_done,
-            ..CopyRow::begun(TableName::new("s", name), None)
+            ..CopyRow::started(TableName::new("s", name), None)
         };
         let copy = [
             row("keyed", 5, false),

@@ -20,7 +20,7 @@ use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::session;
 use crate::mysql::source::session::check_server;
 
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEATS_PER_CHECK: u64 = 5;
 
 /// Publishes a heartbeat of the server `server_uuid` each second.
@@ -46,7 +46,7 @@ pub(super) async fn run(
     };
     tokio::select! {
         failed = poll(&mut session, &spec, form, &out) => failed,
-        moved = address.moved(set_doubt) => Err(moved),
+        moved = address.await_server_change(set_doubt) => Err(moved),
     }
 }
 
@@ -56,7 +56,7 @@ async fn poll(
     form: PositionForm,
     out: &watch::Sender<SourceHeartbeat>,
 ) -> Result<Infallible, Error> {
-    let (mut ticks, mut count) = (tokio::time::interval(HEARTBEAT_EVERY), 0_u64);
+    let (mut ticks, mut count) = (tokio::time::interval(HEARTBEAT_INTERVAL), 0_u64);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

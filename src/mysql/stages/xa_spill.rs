@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use crate::core::job::spec::Compression;
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::item::{Item, TxnPart};
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;
@@ -28,7 +28,7 @@ const DISK_BYTES_MAX: u64 = 64 << 30;
 #[derive(Debug)]
 pub(crate) struct XaSpill {
     folder: SpillFolder,
-    held: HashMap<Gtid, HeldRows>,
+    held: HashMap<TransactionId, HeldRows>,
     memory_bytes: u64,
     disk_bytes: u64,
     disk_bytes_max: u64,
@@ -57,7 +57,7 @@ impl XaSpill {
     }
 
     /// Stores the next changes of transaction `gtid`.
-    pub(crate) async fn put(&mut self, gtid: &Gtid, changes: Vec<Change>) -> Result<(), FlowError> {
+    pub(crate) async fn put(&mut self, gtid: &TransactionId, changes: Vec<Change>) -> Result<(), FlowError> {
         let bytes = changes.iter().map(weight).sum::<u64>();
         let held = self.held.entry(gtid.clone()).or_default();
         held.memory.push_back(changes);
@@ -71,7 +71,7 @@ impl XaSpill {
 
     /// Called when a transaction is prepared. If memory is over the limit, moves its rows to disk, because it may stay prepared
     /// for a long time.
-    pub(crate) async fn prepared(&mut self, gtid: &Gtid) -> Result<(), FlowError> {
+    pub(crate) async fn prepared(&mut self, gtid: &TransactionId) -> Result<(), FlowError> {
         if self.memory_bytes > MEMORY_BYTES {
             self.write(gtid).await?;
         }
@@ -79,7 +79,7 @@ impl XaSpill {
     }
 
     /// Discards the rows of a transaction that ended without releasing them, for example with XA ROLLBACK.
-    pub(crate) fn forget(&mut self, gtid: &Gtid) {
+    pub(crate) fn forget(&mut self, gtid: &TransactionId) {
         if let Some(held) = self.held.remove(gtid) {
             self.memory_bytes -= held.memory_bytes;
             self.disk_bytes -= held.file_bytes;
@@ -87,7 +87,7 @@ impl XaSpill {
     }
 
     /// Removes a transaction and returns a reader for its rows.
-    pub(crate) async fn take(&mut self, gtid: &Gtid) -> Result<Replay, FlowError> {
+    pub(crate) async fn take(&mut self, gtid: &TransactionId) -> Result<Replay, FlowError> {
         let Some(mut held) = self.held.remove(gtid) else {
             return Ok(Replay::default());
         };
@@ -109,7 +109,7 @@ impl XaSpill {
     }
 
     /// Moves a transaction's in-memory rows to its file.
-    async fn write(&mut self, gtid: &Gtid) -> Result<(), FlowError> {
+    async fn write(&mut self, gtid: &TransactionId) -> Result<(), FlowError> {
         let Some(held) = self.held.get_mut(gtid) else {
             return Ok(());
         };
@@ -201,9 +201,9 @@ mod tests {
     use crate::core::stream::gtid_set::SourceId;
     use crate::core::table::schema::SchemaId;
 
-    fn gtid(number: u64) -> Gtid {
+    fn gtid(number: u64) -> TransactionId {
         let (uuid, tag) = ([1; 16], String::new());
-        Gtid {
+        TransactionId {
             source: SourceId::Server { uuid, tag },
             number,
             padding: (0, 0),
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rows_come_back_in_order_whatever_went_to_disk_and_memory_is_bounded() {
+    async fn spill_keeps_order_and_bounds_memory() {
         let dir = tempfile::tempdir().unwrap();
         let mut spill = XaSpill::new(SpillFolder::open(dir.path()).unwrap());
         let expected = |first: u32| (first..first + 200).flat_map(changes).collect::<Vec<_>>();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_than_the_disk_may_hold_is_refused_by_name_and_what_ends_makes_room() {
+    async fn disk_limit_is_enforced_and_space_reclaimed() {
         let dir = tempfile::tempdir().unwrap();
         let mut spill = XaSpill::new(SpillFolder::open(dir.path()).unwrap());
         spill.disk_bytes_max = 10 << 20;

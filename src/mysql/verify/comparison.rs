@@ -3,7 +3,7 @@
 //! `actors::verify::runs` runs this on the peer of the job's sink. Both servers digest the same key ranges, so rows are
 //! not transferred. A range whose digests differ is compared again in smaller parts once the target has caught up, and finally
 //! row by row (`core::verify::suspects`). The comparison yields to other users of both databases, and writes only through
-//! `SettleRows`.
+//! `RowHandler`.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -25,17 +25,17 @@ use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::core::verify::outline;
-use crate::core::verify::question::{KEYS_MAX, RowDigest, RowsAnswer, RowsQuestion};
-use crate::core::verify::report::{ColumnDifference, NamedDifference, Repair, TableResult, VerifyReport};
+use crate::core::verify::question::{KEYS_MAX, RowDigest, RowsRequest, RowsResponse};
+use crate::core::verify::report::{ColumnDifference, ListedDifference, Repair, TableResult, VerifyReport};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::key_literal;
-use crate::mysql::verify::digester_pool::{DigesterPool, LentDigester};
+use crate::mysql::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::mysql::verify::row_digest::too_many_differences;
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
@@ -43,9 +43,9 @@ const RANGE_ROWS: u64 = 10_000;
 /// Minimum rows per range. Below this, the request overhead exceeds the cost of reading the rows.
 const RANGE_ROWS_MIN: u64 = 250;
 /// Ranges per request. The source's peer digests the next batch while the target is checked against the previous reply.
-const RANGES_AT_ONCE: u64 = 16;
+const RANGES_PER_BATCH: u64 = 16;
 /// Concurrent requests for single ranges and rows, because the link may have a high latency.
-const ASKED_AT_ONCE: usize = 4;
+const CONCURRENT_REQUESTS: usize = 4;
 /// Rows per small part when a differing range is divided.
 const PART_ROWS: u64 = 250;
 /// Number of rows per intermediate part. A differing range is first divided into parts of this size. Only a few parts at a time
@@ -56,13 +56,13 @@ const GROWTH_MAX: u64 = 4;
 /// Maximum number of rechecks for rows that keep changing.
 const RECHECKS_MAX: u32 = 15;
 /// Pause between rechecks, long enough for a busy row to change again.
-const RECHECK_PAUSE: Duration = Duration::from_millis(50);
-const APPLIED_EVERY: Duration = Duration::from_millis(10);
+const RECHECK_DELAY: Duration = Duration::from_millis(50);
+const APPLIED_INTERVAL: Duration = Duration::from_millis(10);
 /// Threshold for the time that the target takes to catch up with the source (an estimate). If catching up is slower, all
 /// differing ranges are compared after a single wait. If it is faster, only a few ranges are compared after each wait.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// Time allowed for the target to reach the source's position.
-const APPLIED_PATIENCE: Duration = Duration::from_secs(600);
+const APPLIED_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time after which a missing transaction is assumed to be a prepared, uncommitted XA transaction, counted from when all other
 /// transactions were applied. The source task reports prepared transactions every second.
 const PREPARED_AFTER: Duration = Duration::from_secs(3);
@@ -76,33 +76,33 @@ const DEFINITION_GONE: [u16; 2] = [1054, 1146];
 const BUCKET_ROWS_MAX: u64 = 4000;
 const BUCKET_LISTS_MAX: usize = 4;
 /// Number of times that differing table definitions are compared, because a schema change may not have reached the target yet.
-const OUTLINE_TRIES: u32 = 3;
+const OUTLINE_ATTEMPTS: u32 = 3;
 /// Maximum bytes of keys per request. The request is larger, because each byte is encoded as up to four characters.
 const KEY_BYTES_MAX: u64 = 150 << 10;
 /// Number of parts that are compared row by row in one batch. Even if all their rows differ, the digests take only a few
 /// megabytes.
-const PARTS_AT_ONCE: usize = 320;
-/// Maximum number of differing rows that are handled on one connection before the report is updated. `SETTLED_BYTES_MAX` limits
+const PARTS_PER_BATCH: usize = 320;
+/// Maximum number of differing rows that are handled on one connection before the report is updated. `REPAIR_BYTES_MAX` limits
 /// their size in bytes, per side.
-const SETTLED_AT_ONCE: usize = 5000;
-const SETTLED_BYTES_MAX: usize = 8 << 20;
-/// Number of attempts for a request that the source's peer does not answer. `TRY_PAUSE` is the pause between attempts.
-const TRIES_MAX: u32 = 20;
-const TRY_PAUSE: Duration = Duration::from_secs(3);
+const REPAIRS_PER_BATCH: usize = 5000;
+const REPAIR_BYTES_MAX: usize = 8 << 20;
+/// Number of attempts for a request that the source's peer does not answer. `RETRY_DELAY` is the pause between attempts.
+const ATTEMPTS_MAX: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// Sends a request about one table to the peer that reads the source.
-pub(crate) type AskSource =
-    Arc<dyn Fn(Arc<TableSchema>, RowsQuestion) -> BoxFuture<'static, Result<RowsAnswer, FlowError>> + Send + Sync>;
+pub(crate) type QuerySource =
+    Arc<dyn Fn(Arc<TableSchema>, RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> + Send + Sync>;
 
 /// Returns which transactions of the source are applied; `None` if the job does not run on this peer.
-pub(crate) type AppliedNow = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
+pub(crate) type GetApplied = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 
 /// Returns whether the job has started to copy a table again since the comparison began. The two sides need not be equal during
 /// that copy.
 pub(crate) type IsCopiedAgain = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct WrongRow {
+pub(crate) struct DifferingRow {
     pub identity: RowIdentity,
     /// The row on the target; `None` if it is missing.
     pub target: Option<Row>,
@@ -137,19 +137,20 @@ pub(crate) struct RowOutcome {
 }
 
 /// Describes how rows of one table differ, and repairs them as requested. Returns the outcome for each row, in order.
-pub(crate) type SettleRows =
-    Arc<dyn Fn(Arc<TableSchema>, Vec<WrongRow>, Repair) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>> + Send + Sync>;
+pub(crate) type RowHandler = Arc<
+    dyn Fn(Arc<TableSchema>, Vec<DifferingRow>, Repair) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>> + Send + Sync,
+>;
 
 pub(crate) struct VerifyArgs {
     /// The tables, in report order. Tables that the report marks as done or excluded are skipped.
     pub tables: Vec<Arc<TableSchema>>,
     pub target: DatabaseSpec,
     pub digesters: DigesterPool,
-    pub ask_source: AskSource,
-    pub applied: AppliedNow,
+    pub ask_source: QuerySource,
+    pub applied: GetApplied,
     pub is_copied_again: IsCopiedAgain,
     /// Callback that describes and repairs differing rows.
-    pub settle: SettleRows,
+    pub settle: RowHandler,
     /// The results so far, and the position at which to resume.
     pub report: watch::Sender<VerifyReport>,
 }
@@ -167,11 +168,11 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
         let mut comparison = TableComparison::open(&args, at).await?;
         match comparison.run(result.cursor).await {
             Ok(()) => {
-                comparison.note(|result| (result.is_done, result.cursor) = (true, None));
-                args.digesters.put(comparison.target);
+                comparison.update_result(|result| (result.is_done, result.cursor) = (true, None));
+                args.digesters.release(comparison.target);
             }
             // Discard the earlier findings, because the table is being copied again and its rows are being replaced.
-            Err(_) if comparison.is_copied_again => comparison.note(|result| {
+            Err(_) if comparison.is_copied_again => comparison.update_result(|result| {
                 *result = TableResult {
                     source: std::mem::take(&mut result.source),
                     target: std::mem::take(&mut result.target),
@@ -191,7 +192,7 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
                     }
                     _ => error.message(),
                 };
-                comparison.note(|result| result.failure = Some(failure));
+                comparison.update_result(|result| result.failure = Some(failure));
             }
             Err(error) => return Err(error),
         }
@@ -206,9 +207,9 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
 pub(crate) async fn compare_keys(args: &VerifyArgs, at: usize, keys: Vec<Key>) -> Result<(), FlowError> {
     let mut comparison = TableComparison::open(args, at).await?;
     comparison
-        .compare_rows(in_batches(keys).into_iter().map(RowsQuestion::Keys).collect())
+        .compare_rows(in_batches(keys).into_iter().map(RowsRequest::Keys).collect())
         .await?;
-    args.digesters.put(comparison.target);
+    args.digesters.release(comparison.target);
     Ok(())
 }
 
@@ -225,7 +226,7 @@ struct TableComparison<'a> {
     args: &'a VerifyArgs,
     at: usize,
     table: Arc<TableSchema>,
-    target: LentDigester,
+    target: PooledDigester,
     started: Instant,
     rows: u64,
     /// How long the target last took to reach the source's position.
@@ -238,7 +239,7 @@ struct TableComparison<'a> {
 #[derive(Default)]
 struct DifferingParts {
     /// Small parts, to be compared row by row.
-    small: Vec<RowsQuestion>,
+    small: Vec<RowsRequest>,
     /// Large parts, to be divided further.
     large: Vec<OpenRange>,
 }
@@ -247,7 +248,7 @@ impl<'a> TableComparison<'a> {
     async fn open(args: &'a VerifyArgs, at: usize) -> Result<Self, FlowError> {
         let table = args.tables[at].clone();
         Ok(Self {
-            target: args.digesters.lend(&args.target, &table.on_target()).await?,
+            target: args.digesters.acquire(&args.target, &table.on_target()).await?,
             args,
             at,
             table,
@@ -267,16 +268,16 @@ impl<'a> TableComparison<'a> {
         // With a rate limit, each request covers one second's worth of rows, split into a few small ranges. This avoids bursts of
         // load that the database's users would notice.
         let (range_rows, ranges) = match order.rows_per_s {
-            0 => (RANGE_ROWS, RANGES_AT_ONCE),
+            0 => (RANGE_ROWS, RANGES_PER_BATCH),
             rate => (
                 (rate / 4).clamp(RANGE_ROWS_MIN, RANGE_ROWS),
-                (rate / RANGE_ROWS).clamp(4, RANGES_AT_ONCE),
+                (rate / RANGE_ROWS).clamp(4, RANGES_PER_BATCH),
             ),
         };
         let rounds = (ranges / one_of).max(1);
         // Derive the offset from the start time, so that each run samples different ranges.
         let first = hash64(&[self.args.report.borrow().started_at.as_bytes()]) % one_of;
-        let question = |low| RowsQuestion::Ranges {
+        let question = |low| RowsRequest::Ranges {
             low,
             high: None,
             rows: range_rows,
@@ -285,13 +286,13 @@ impl<'a> TableComparison<'a> {
             first,
         };
         let mut low = cursor;
-        let mut asked = VecDeque::from([self.ask_ahead(question(low.clone()))]);
+        let mut asked = VecDeque::from([self.prefetch(question(low.clone()))]);
         while let Some(answer) = asked.pop_front() {
             let answer = answer.await?;
             let next = answer.ranges.last().and_then(|range| range.high.clone());
             // Request the source's next ranges while the target digests these, unless a rate limit is set.
             if let Some(next) = next.clone().filter(|_| order.rows_per_s == 0) {
-                asked.push_back(self.ask_ahead(question(Some(next))));
+                asked.push_back(self.prefetch(question(Some(next))));
             }
             let (mut rows, mut differing) = (0, Vec::new());
             for range in answer.ranges {
@@ -313,13 +314,13 @@ impl<'a> TableComparison<'a> {
                 _ => self.compare_ranges(differing).await?,
             }
             self.rows += rows;
-            self.note(|result| {
+            self.update_result(|result| {
                 result.rows += rows;
                 result.cursor.clone_from(&low);
             });
-            self.keep_rate(order.rows_per_s).await;
+            self.throttle(order.rows_per_s).await;
             if let Some(next) = next.filter(|_| order.rows_per_s > 0) {
-                asked.push_back(self.ask_ahead(question(Some(next))));
+                asked.push_back(self.prefetch(question(Some(next))));
             }
         }
         Ok(())
@@ -330,14 +331,14 @@ impl<'a> TableComparison<'a> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let source = self.ask(RowsQuestion::Outline).await?;
+            let source = self.ask(RowsRequest::Outline).await?;
             if tries > 1 {
                 self.await_applied(&source.executed).await?;
             }
             let target = self
                 .target
                 .digester()
-                .answer(&RowsQuestion::Outline)
+                .answer(&RowsRequest::Outline)
                 .await?
                 .outline
                 .unwrap_or_default();
@@ -346,13 +347,13 @@ impl<'a> TableComparison<'a> {
                 Arc::make_mut(&mut self.table).state.ignores_zero_fractions = true;
                 let mut on_target = self.table.on_target().into_owned();
                 on_target.state.ignores_zero_fractions = true;
-                self.target = self.args.digesters.lend(&self.args.target, &on_target).await?;
+                self.target = self.args.digesters.acquire(&self.args.target, &on_target).await?;
             }
             let found = outline::compare(&self.table, &source, &target);
             if !found.differences.is_empty() {
-                self.refuse_copied_again().await?;
+                self.abort_if_recopied().await?;
             }
-            if found.differences.is_empty() || tries == OUTLINE_TRIES {
+            if found.differences.is_empty() || tries == OUTLINE_ATTEMPTS {
                 self.args.report.send_modify(|report| report.set_definition(self.at, found));
                 return Ok(!target.parts.is_empty());
             }
@@ -363,31 +364,31 @@ impl<'a> TableComparison<'a> {
     /// real difference will match at some point.
     async fn compare_buckets(&mut self, rows: u64) -> Result<(), FlowError> {
         let buckets = Vec::from_iter(
-            self.prove(vec![RowsQuestion::Buckets])
+            self.confirm_differences(vec![RowsRequest::Buckets])
                 .await?
                 .into_iter()
                 .filter_map(|found| found.key),
         );
         let at_once = (BUCKET_ROWS_MAX * 4096 / rows.max(1)).max(1) as usize;
         if buckets.len().div_ceil(at_once) > BUCKET_LISTS_MAX {
-            self.refuse_copied_again().await?;
+            self.abort_if_recopied().await?;
             return Err(too_many_differences(&self.table).into());
         }
         for some in buckets.chunks(at_once) {
-            self.compare_rows(vec![RowsQuestion::InBuckets(some.to_vec())]).await?;
+            self.compare_rows(vec![RowsRequest::InBuckets(some.to_vec())]).await?;
         }
         Ok(())
     }
 
-    fn add(&self, difference: NamedDifference) {
+    fn add(&self, difference: ListedDifference) {
         self.args.report.send_modify(|report| report.add(self.at, difference));
     }
 
-    fn note(&self, change: impl FnOnce(&mut TableResult)) {
+    fn update_result(&self, change: impl FnOnce(&mut TableResult)) {
         self.args.report.send_modify(|report| change(&mut report.tables[self.at]));
     }
 
-    async fn keep_rate(&self, rows_per_s: u64) {
+    async fn throttle(&self, rows_per_s: u64) {
         if let Some(seconds) = self.rows.checked_div(rows_per_s) {
             tokio::time::sleep_until(self.started + Duration::from_secs(seconds)).await;
         }
@@ -403,7 +404,7 @@ impl<'a> TableComparison<'a> {
                     open.iter_mut().for_each(|range| range.part_rows = PART_ROWS);
                     open.len()
                 }
-                PART_ROWS => ASKED_AT_ONCE.min(open.len()),
+                PART_ROWS => CONCURRENT_REQUESTS.min(open.len()),
                 _ => 1,
             };
             let later = open.split_off(at_once);
@@ -412,14 +413,14 @@ impl<'a> TableComparison<'a> {
             open = later;
             open.extend(parts.large);
         }
-        for some in small.chunks(PARTS_AT_ONCE) {
+        for some in small.chunks(PARTS_PER_BATCH) {
             self.compare_rows(some.to_vec()).await?;
         }
         Ok(())
     }
 
     async fn compare_parts(&mut self, ranges: Vec<OpenRange>) -> Result<DifferingParts, FlowError> {
-        let parts = |range: &OpenRange| RowsQuestion::Ranges {
+        let parts = |range: &OpenRange| RowsRequest::Ranges {
             low: range.low.clone(),
             high: range.high.clone(),
             rows: range.part_rows,
@@ -441,7 +442,7 @@ impl<'a> TableComparison<'a> {
                 }
                 let has_grown = found.rows > GROWTH_MAX * range.part_rows;
                 if !has_grown && range.part_rows == PART_ROWS {
-                    parts.small.push(RowsQuestion::Rows { low: before, high });
+                    parts.small.push(RowsRequest::Rows { low: before, high });
                 } else if !has_grown || range.rechecks < GROWTH_RECHECKS {
                     parts.large.push(OpenRange {
                         low: before,
@@ -450,8 +451,8 @@ impl<'a> TableComparison<'a> {
                         rechecks: range.rechecks + u32::from(has_grown),
                     });
                 } else {
-                    self.refuse_copied_again().await?;
-                    self.add(NamedDifference {
+                    self.abort_if_recopied().await?;
+                    self.add(ListedDifference {
                         key: before.map_or_else(String::new, |key| format!("after {}", key_text(&self.table, &key))),
                         kind: DifferenceKind::Extra,
                         rows: found.rows.saturating_sub(expected.rows),
@@ -465,7 +466,7 @@ impl<'a> TableComparison<'a> {
     }
 
     /// Queries both sides until each suspected difference in a row or bucket is confirmed or dismissed.
-    async fn prove(&mut self, ranges: Vec<RowsQuestion>) -> Result<Vec<RowDifference>, FlowError> {
+    async fn confirm_differences(&mut self, ranges: Vec<RowsRequest>) -> Result<Vec<RowDifference>, FlowError> {
         let source = self.ask_all(ranges.clone()).await?;
         self.await_applied(&executed(&source)).await?;
         let mut suspects = Suspects::default();
@@ -476,32 +477,32 @@ impl<'a> TableComparison<'a> {
             if suspects.is_settled() {
                 break;
             }
-            sleep(RECHECK_PAUSE).await;
+            sleep(RECHECK_DELAY).await;
             let (source, executed) = self.source_rows(self.rechecks(&suspects, &ranges)).await?;
             suspects.observe_source(&source);
             self.await_applied(&executed).await?;
             let target = self.target_rows(self.rechecks(&suspects, &ranges)).await?;
             suspects.observe_target(&target);
         }
-        self.note(|result| result.unsettled += suspects.open());
+        self.update_result(|result| result.unsettled += suspects.open());
         Ok(suspects.into_differences())
     }
 
     /// Returns the requests that read the suspected rows or buckets again.
-    fn rechecks(&self, suspects: &Suspects, first: &[RowsQuestion]) -> Vec<RowsQuestion> {
+    fn rechecks(&self, suspects: &Suspects, first: &[RowsRequest]) -> Vec<RowsRequest> {
         match self.table.key {
             None if !suspects.is_settled() => first.to_vec(),
-            _ => in_batches(suspects.keys()).into_iter().map(RowsQuestion::Keys).collect(),
+            _ => in_batches(suspects.keys()).into_iter().map(RowsRequest::Keys).collect(),
         }
     }
 
-    async fn compare_rows(&mut self, ranges: Vec<RowsQuestion>) -> Result<(), FlowError> {
-        let mut differences = self.prove(ranges).await?;
+    async fn compare_rows(&mut self, ranges: Vec<RowsRequest>) -> Result<(), FlowError> {
+        let mut differences = self.confirm_differences(ranges).await?;
         // Handle extra rows first, because an extra row may hold a unique value that a missing row needs.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
         let mut rest = &differences[..];
         while !rest.is_empty() {
-            let settled = self.settle(&rest[..rest.len().min(SETTLED_AT_ONCE)]).await?;
+            let settled = self.handle_differences(&rest[..rest.len().min(REPAIRS_PER_BATCH)]).await?;
             rest = &rest[settled..];
         }
         Ok(())
@@ -509,10 +510,10 @@ impl<'a> TableComparison<'a> {
 
     /// Reports and counts rows that differ, and repairs them if asked to. Returns how many it handled, which may be fewer than
     /// all if the rows are large.
-    async fn settle(&mut self, differences: &[RowDifference]) -> Result<usize, FlowError> {
+    async fn handle_differences(&mut self, differences: &[RowDifference]) -> Result<usize, FlowError> {
         let (repair, room) = {
             let report = self.args.report.borrow();
-            (report.order.repair, report.room(self.at))
+            (report.order.repair, report.remaining_capacity(self.at))
         };
         // If the report has no room to list more rows, they are only counted, so their contents need not be read.
         let outcomes = match repair {
@@ -520,15 +521,15 @@ impl<'a> TableComparison<'a> {
             Repair::No => self.outcomes(&differences[..differences.len().min(KEYS_MAX)], repair).await?,
             Repair::Dry | Repair::Apply => self.outcomes(differences, repair).await?,
         };
-        self.refuse_copied_again().await?;
+        self.abort_if_recopied().await?;
         let settled = outcomes.len();
         for (found, outcome) in differences.iter().zip(outcomes) {
             let Some(outcome) = outcome else { continue };
-            let is_there = !outcome.columns.is_empty();
-            self.note(|result| result.repaired += if outcome.is_written { found.count } else { 0 });
-            self.add(NamedDifference {
+            let exists = !outcome.columns.is_empty();
+            self.update_result(|result| result.repaired += if outcome.is_written { found.count } else { 0 });
+            self.add(ListedDifference {
                 key: found.key.as_ref().map_or_else(String::new, |key| key_text(&self.table, key)),
-                kind: if is_there { DifferenceKind::Different } else { found.kind },
+                kind: if exists { DifferenceKind::Different } else { found.kind },
                 rows: found.count,
                 statement: outcome.statement.filter(|sql| !sql.is_empty()),
                 columns: outcome.columns,
@@ -538,7 +539,7 @@ impl<'a> TableComparison<'a> {
     }
 
     /// Ends the comparison if the job is copying the table again, because differences are expected during a copy.
-    async fn refuse_copied_again(&mut self) -> Result<(), FlowError> {
+    async fn abort_if_recopied(&mut self) -> Result<(), FlowError> {
         self.is_copied_again = (self.args.is_copied_again)(self.table.name.clone()).await?;
         match self.is_copied_again {
             true => Err(FlowError::Ended {
@@ -553,25 +554,25 @@ impl<'a> TableComparison<'a> {
     /// same key.
     async fn outcomes(&mut self, differences: &[RowDifference], repair: Repair) -> Result<Vec<Option<RowOutcome>>, FlowError> {
         let (rows, executed) = if self.table.key.is_some() {
-            self.wrong_rows(differences).await?
+            self.differing_rows(differences).await?
         } else {
-            self.wrong_counts(differences).await?
+            self.differing_counts(differences).await?
         };
         if repair != Repair::No {
             self.await_applied(&executed).await?;
         }
-        let room = self.args.report.borrow().room(self.at);
+        let room = self.args.report.borrow().remaining_capacity(self.at);
         let known = rows.iter().filter_map(|row| row.as_ref().ok().cloned());
-        let known = known.enumerate().map(|(at, row)| WrongRow {
+        let known = known.enumerate().map(|(at, row)| DifferingRow {
             is_named: at < room,
             ..row
         });
         let known = known.collect();
         let mut outcomes = (self.args.settle)(self.table.clone(), known, repair).await?.into_iter();
-        let outcome = |row: Result<WrongRow, Unsettled>| match row {
+        let outcome = |row: Result<DifferingRow, SkipReason>| match row {
             Ok(_) => Some(outcomes.next().unwrap_or_default()),
-            Err(Unsettled::OtherHalf) => None,
-            Err(Unsettled::Unreadable(reason)) => Some(RowOutcome {
+            Err(SkipReason::OtherHalf) => None,
+            Err(SkipReason::Unreadable(reason)) => Some(RowOutcome {
                 statement: (repair != Repair::No).then(|| format!("-- not written: {reason}")),
                 ..RowOutcome::default()
             }),
@@ -581,7 +582,7 @@ impl<'a> TableComparison<'a> {
 
     /// Reads the differing rows from both sides. For each difference, returns either the row or the reason why it cannot be
     /// handled. Also returns the source's executed set at the time of the request.
-    async fn wrong_rows(&mut self, differences: &[RowDifference]) -> Result<WrongRows, FlowError> {
+    async fn differing_rows(&mut self, differences: &[RowDifference]) -> Result<DifferingRows, FlowError> {
         let keys: Vec<Key> = differences.iter().filter_map(|found| found.key.clone()).collect();
         // The target is read first, so that a later write of the job is not mistaken for the row's old state.
         let (target, _) = self.contents(Side::Target, &keys).await?;
@@ -589,12 +590,15 @@ impl<'a> TableComparison<'a> {
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         let row = |((found, target), source): ((&RowDifference, FoundRow), FoundRow)| {
-            let (target, source) = (target.map_err(Unsettled::Unreadable)?, source.map_err(Unsettled::Unreadable)?);
+            let (target, source) = (
+                target.map_err(SkipReason::Unreadable)?,
+                source.map_err(SkipReason::Unreadable)?,
+            );
             let has_other_key = |row: &Row| key_of(&on_target, &layout, row).is_ok_and(|key| key != found.key);
             if found.kind == DifferenceKind::Extra && source.as_ref().is_some_and(has_other_key) {
-                return Err(Unsettled::OtherHalf);
+                return Err(SkipReason::OtherHalf);
             }
-            Ok(WrongRow {
+            Ok(DifferingRow {
                 identity: RowIdentity::Key(found.key.clone().unwrap_or(Key(Vec::new()))),
                 target,
                 source,
@@ -604,27 +608,27 @@ impl<'a> TableComparison<'a> {
         Ok((differences.iter().zip(target).zip(source).map(row).collect(), executed))
     }
 
-    /// Like `wrong_rows`, but for a keyless table.
-    async fn wrong_counts(&mut self, differences: &[RowDifference]) -> Result<WrongRows, FlowError> {
-        let (mut rows, mut executed) = (Vec::with_capacity(differences.len()), GtidSet::default());
+    /// Like `differing_rows`, but for a keyless table.
+    async fn differing_counts(&mut self, differences: &[RowDifference]) -> Result<DifferingRows, FlowError> {
+        let (mut rows, mut executed) = (Vec::with_capacity(differences.len()), TransactionSet::default());
         for found in differences {
-            let question = RowsQuestion::Alike(found.digest.clone());
+            let question = RowsRequest::Alike(found.digest.clone());
             let target = self.target.digester().answer(&question).await?;
             let source = match self.ask(question).await {
                 Err(error) if error.disposition() == Disposition::Fatal => {
-                    rows.push(Err(Unsettled::Unreadable(error.message().reveal().to_owned())));
+                    rows.push(Err(SkipReason::Unreadable(error.message().reveal().to_owned())));
                     continue;
                 }
                 answer => answer?,
             };
-            let count = |answer: &RowsAnswer| answer.rows.first().map_or(0, |row| row.count);
+            let count = |answer: &RowsResponse| answer.rows.first().map_or(0, |row| row.count);
             let identity = RowIdentity::Alike {
                 digest: found.digest.clone(),
                 source: count(&source),
                 target: count(&target),
             };
             executed = source.executed;
-            rows.push(Ok(WrongRow {
+            rows.push(Ok(DifferingRow {
                 identity,
                 target: rows_of(&target.contents)?.pop(),
                 source: rows_of(&source.contents)?.pop(),
@@ -635,9 +639,9 @@ impl<'a> TableComparison<'a> {
     }
 
     /// Reads the rows with these keys from one side. If the rows are large, the result covers only the first few keys.
-    async fn contents(&mut self, side: Side, keys: &[Key]) -> Result<(Vec<FoundRow>, GtidSet), FlowError> {
+    async fn contents(&mut self, side: Side, keys: &[Key]) -> Result<(Vec<FoundRow>, TransactionSet), FlowError> {
         let mut found: Vec<FoundRow> = vec![Ok(None); keys.len()];
-        let mut executed = GtidSet::default();
+        let mut executed = TransactionSet::default();
         // This is a stack: the next range is the last element.
         let mut open: Vec<Range<usize>> = (0..keys.len())
             .step_by(KEYS_MAX)
@@ -648,11 +652,11 @@ impl<'a> TableComparison<'a> {
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         while let Some(some) = open.pop() {
-            if bytes > SETTLED_BYTES_MAX {
+            if bytes > REPAIR_BYTES_MAX {
                 found.truncate(some.start.max(1));
                 break;
             }
-            let question = RowsQuestion::Contents(keys[some.clone()].to_vec());
+            let question = RowsRequest::Contents(keys[some.clone()].to_vec());
             let answer = match side {
                 Side::Source => self.ask(question).await,
                 Side::Target => self.target.digester().answer(&question).await.map_err(FlowError::from),
@@ -696,13 +700,13 @@ impl<'a> TableComparison<'a> {
         Ok((found, executed))
     }
 
-    async fn source_rows(&self, questions: Vec<RowsQuestion>) -> Result<(Vec<RowDigest>, GtidSet), FlowError> {
+    async fn source_rows(&self, questions: Vec<RowsRequest>) -> Result<(Vec<RowDigest>, TransactionSet), FlowError> {
         let answers = self.ask_all(questions).await?;
         let executed = executed(&answers);
         Ok((answers.into_iter().flat_map(|answer| answer.rows).collect(), executed))
     }
 
-    async fn target_rows(&mut self, questions: Vec<RowsQuestion>) -> Result<Vec<RowDigest>, FlowError> {
+    async fn target_rows(&mut self, questions: Vec<RowsRequest>) -> Result<Vec<RowDigest>, FlowError> {
         let mut rows = Vec::new();
         for question in questions {
             rows.extend(self.target.digester().answer(&question).await?.rows);
@@ -710,7 +714,7 @@ impl<'a> TableComparison<'a> {
         Ok(rows)
     }
 
-    async fn await_applied(&mut self, executed: &GtidSet) -> Result<(), FlowError> {
+    async fn await_applied(&mut self, executed: &TransactionSet) -> Result<(), FlowError> {
         let began = Instant::now();
         await_applied(&self.args.applied, executed).await?;
         self.waited = began.elapsed();
@@ -718,17 +722,17 @@ impl<'a> TableComparison<'a> {
     }
 
     /// Sends several requests concurrently, and returns the answers in request order.
-    async fn ask_all(&self, questions: Vec<RowsQuestion>) -> Result<Vec<RowsAnswer>, FlowError> {
-        let asked = stream::iter(questions).map(|question| self.ask_ahead(question));
-        asked.buffered(ASKED_AT_ONCE).try_collect().await
+    async fn ask_all(&self, questions: Vec<RowsRequest>) -> Result<Vec<RowsResponse>, FlowError> {
+        let asked = stream::iter(questions).map(|question| self.prefetch(question));
+        asked.buffered(CONCURRENT_REQUESTS).try_collect().await
     }
 
-    async fn ask(&self, question: RowsQuestion) -> Result<RowsAnswer, FlowError> {
-        self.ask_ahead(question).await
+    async fn ask(&self, question: RowsRequest) -> Result<RowsResponse, FlowError> {
+        self.prefetch(question).await
     }
 
     /// Starts a request to the source's peer in the background, and retries it after transient errors.
-    fn ask_ahead(&self, question: RowsQuestion) -> BoxFuture<'static, Result<RowsAnswer, FlowError>> {
+    fn prefetch(&self, question: RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> {
         let (ask, table) = (self.args.ask_source.clone(), self.table.clone());
         // The task is aborted when the returned future is dropped.
         let asking = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -736,7 +740,7 @@ impl<'a> TableComparison<'a> {
             loop {
                 tries += 1;
                 match ask(table.clone(), question.clone()).await {
-                    Err(error) if error.disposition() != Disposition::Fatal && tries < TRIES_MAX => sleep(TRY_PAUSE).await,
+                    Err(error) if error.disposition() != Disposition::Fatal && tries < ATTEMPTS_MAX => sleep(RETRY_DELAY).await,
                     answer => return answer,
                 }
             }
@@ -752,8 +756,8 @@ impl<'a> TableComparison<'a> {
 }
 
 /// Returns the union of the source's executed sets in these answers.
-fn executed(answers: &[RowsAnswer]) -> GtidSet {
-    let mut executed = GtidSet::default();
+fn executed(answers: &[RowsResponse]) -> TransactionSet {
+    let mut executed = TransactionSet::default();
     answers.iter().for_each(|answer| executed.union(&answer.executed));
     executed
 }
@@ -762,10 +766,10 @@ fn executed(answers: &[RowsAnswer]) -> GtidSet {
 type FoundRow = Result<Option<Row>, String>;
 
 /// Differing rows, and the source's executed set when they were requested.
-type WrongRows = (Vec<Result<WrongRow, Unsettled>>, GtidSet);
+type DifferingRows = (Vec<Result<DifferingRow, SkipReason>>, TransactionSet);
 
 /// The reason why a differing row is not handled.
-enum Unsettled {
+enum SkipReason {
     /// The row cannot be read from one side.
     Unreadable(String),
     /// The other side has the row under a key that the server treats as equal, and that row is handled instead.
@@ -826,9 +830,9 @@ pub(crate) fn key_text(table: &TableSchema, key: &Key) -> String {
 /// Waits until the target has applied every transaction in `executed`. A prepared XA transaction counts as executed, but is
 /// applied only at its commit. If the job has caught up and the same transactions stay missing for `PREPARED_AFTER`, they are
 /// assumed to be prepared. Their rows are not visible on the source either, so this function stops waiting for them.
-pub(crate) async fn await_applied(applied_now: &AppliedNow, executed: &GtidSet) -> Result<(), FlowError> {
+pub(crate) async fn await_applied(applied_now: &GetApplied, executed: &TransactionSet) -> Result<(), FlowError> {
     let began = Instant::now();
-    let (mut missing, mut since) = (GtidSet::default(), Instant::now());
+    let (mut missing, mut since) = (TransactionSet::default(), Instant::now());
     loop {
         let Some(applied) = applied_now() else {
             return Err(FlowError::Ended {
@@ -845,9 +849,9 @@ pub(crate) async fn await_applied(applied_now: &AppliedNow, executed: &GtidSet) 
         if missing.is_empty() || applied.is_final || applied.is_caught_up && since.elapsed() >= PREPARED_AFTER {
             return Ok(());
         }
-        if began.elapsed() >= APPLIED_PATIENCE {
-            return Err(FlowError::Silent { limit: APPLIED_PATIENCE });
+        if began.elapsed() >= APPLIED_TIMEOUT {
+            return Err(FlowError::Silent { limit: APPLIED_TIMEOUT });
         }
-        sleep(APPLIED_EVERY).await;
+        sleep(APPLIED_INTERVAL).await;
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
-use crate::core::verify::question::{RowsAnswer, RowsQuestion};
+use crate::core::verify::question::{RowsRequest, RowsResponse};
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;
@@ -47,12 +47,12 @@ struct IdleReader {
 
 /// A connection that digests rows of one table.
 #[derive(Debug)]
-pub(crate) struct LentDigester {
+pub(crate) struct PooledDigester {
     spec: DatabaseSpec,
     digester: RowDigester,
 }
 
-impl LentDigester {
+impl PooledDigester {
     pub(crate) fn digester(&mut self) -> &mut RowDigester {
         &mut self.digester
     }
@@ -67,19 +67,19 @@ impl DigesterPool {
         &self,
         spec: &DatabaseSpec,
         table: &TableSchema,
-        rows: &RowsQuestion,
-    ) -> Result<RowsAnswer, Error> {
-        let mut lent = self.lend(spec, table).await?;
+        rows: &RowsRequest,
+    ) -> Result<RowsResponse, Error> {
+        let mut lent = self.acquire(spec, table).await?;
         let answer = lent.digester.answer(rows).await?;
-        self.put(lent);
+        self.release(lent);
         Ok(answer)
     }
 
-    /// Borrows a connection for several requests about one table. Return it with `put`.
+    /// Borrows a connection for several requests about one table. Return it with `release`.
     ///
     /// # Errors
     /// The database cannot be reached.
-    pub(crate) async fn lend(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<LentDigester, Error> {
+    pub(crate) async fn acquire(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<PooledDigester, Error> {
         let mut idle = self.take(spec);
         if let Some(known) = &mut idle
             && known.since.elapsed() > IDLE_CERTAIN
@@ -95,7 +95,7 @@ impl DigesterPool {
         if !reader.session().allowed_schemas().allows(&table.name.schema) {
             return Err(credentials::forbidden_schema(spec, &table.name.schema));
         }
-        Ok(LentDigester {
+        Ok(PooledDigester {
             spec: spec.clone(),
             digester: RowDigester::new(reader, table.clone()),
         })
@@ -103,7 +103,7 @@ impl DigesterPool {
 
     /// Returns a connection to the pool, or closes it if the pool is full. Do not call this after an error, because a reply may
     /// still be pending.
-    pub(crate) fn put(&self, lent: LentDigester) {
+    pub(crate) fn release(&self, lent: PooledDigester) {
         let mut idle = self.lock();
         if idle.all.iter().filter(|known| known.spec == lent.spec).count() >= IDLE_READERS_MAX {
             return;

@@ -13,20 +13,20 @@ use crate::core::row::change::{Key, Row};
 use crate::core::scope::projection::Projection;
 use crate::core::table::difference::Definition;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
-use crate::core::verify::question::{ROWS_MAX, RangeDigest, RowDigest, RowsAnswer, RowsDigest, RowsQuestion};
+use crate::core::verify::question::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse};
 use crate::mysql::canonical::{encode_key, select_expression, select_list};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, indexed};
+use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::verify::outline;
 
 /// How long reads may keep backing off for other users of a table before the request fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a read has backed off for other users (an estimate).
-const YIELD_PAUSE: Duration = Duration::from_millis(200);
+const YIELD_DELAY: Duration = Duration::from_millis(200);
 /// Maximum groups of identical rows listed for a keyless table, so that the answer fits in one message.
 const GROUPS_MAX: usize = 8000;
 const BUCKET_DIGITS: usize = 3;
@@ -66,10 +66,10 @@ impl RowDigester {
     ///
     /// # Errors
     /// The connection failed, or the table is gone or has changed.
-    pub(crate) async fn answer(&mut self, question: &RowsQuestion) -> Result<RowsAnswer, Error> {
-        let mut answer = RowsAnswer::default();
+    pub(crate) async fn answer(&mut self, question: &RowsRequest) -> Result<RowsResponse, Error> {
+        let mut answer = RowsResponse::default();
         match question {
-            RowsQuestion::Ranges {
+            RowsRequest::Ranges {
                 low,
                 high,
                 rows,
@@ -80,15 +80,15 @@ impl RowDigester {
                 let is_read = |number: u64| number % one_of.max(&1) == *first;
                 answer.ranges = self.ranges(low.clone(), high.as_ref(), *rows, *ranges, is_read).await?;
             }
-            RowsQuestion::Rows { low, high } => {
+            RowsRequest::Rows { low, high } => {
                 let range = key_range_of(&self.table, low.as_ref(), high.as_ref())?;
                 answer.rows = self.rows(&range).await?;
             }
-            RowsQuestion::Keys(keys) => answer.rows = self.rows(&self.any_of(keys)?).await?,
-            RowsQuestion::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
-            RowsQuestion::Alike(digest) => (answer.contents, answer.rows) = self.alike(digest).await?,
-            RowsQuestion::Buckets => answer.rows = self.buckets().await?,
-            RowsQuestion::InBuckets(buckets) => {
+            RowsRequest::Keys(keys) => answer.rows = self.rows(&self.any_of(keys)?).await?,
+            RowsRequest::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
+            RowsRequest::Alike(digest) => (answer.contents, answer.rows) = self.identical_rows(digest).await?,
+            RowsRequest::Buckets => answer.rows = self.buckets().await?,
+            RowsRequest::InBuckets(buckets) => {
                 let names = buckets
                     .iter()
                     .flat_map(|bucket| &bucket.0)
@@ -100,8 +100,8 @@ impl RowDigester {
                 );
                 answer.rows = self.rows(&condition).await?;
             }
-            RowsQuestion::Outline => answer.outline = Some(outline::read(self.reader.session(), &self.table.name).await?),
-            RowsQuestion::TableNames => {}
+            RowsRequest::Outline => answer.outline = Some(outline::read(self.reader.session(), &self.table.name).await?),
+            RowsRequest::TableNames => {}
         }
         answer.executed = positions::executed_in_every_form(self.reader.session()).await?;
         Ok(answer)
@@ -235,12 +235,12 @@ impl RowDigester {
             filter_sql(&self.table)?
         );
         let table = self.table.clone();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let rows = loop {
             match self.reader.select(&table, sql.clone(), CONTENT_BYTES_MAX).await? {
                 Selected::Rows(rows) => break Some(rows),
                 Selected::TooLarge => break None,
-                Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_PAUSE).await,
+                Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Selected::Discarded | Selected::Ended => return Err(self.yielded_too_long()),
             }
         };
@@ -255,7 +255,7 @@ impl RowDigester {
             });
         };
         let unfit = |reason: String| Error::bad_row(&table.name, reason);
-        let projection = Projection::of(&table).map_err(unfit)?;
+        let projection = Projection::new(&table).map_err(unfit)?;
         let on_target = |row: Row| match &projection {
             Some(projection) => projection.row(row).map_err(|error| unfit(error.to_string())),
             None => Ok(row),
@@ -265,7 +265,7 @@ impl RowDigester {
             .collect()
     }
 
-    async fn alike(&mut self, digest: &str) -> Result<(Vec<String>, Vec<RowDigest>), Error> {
+    async fn identical_rows(&mut self, digest: &str) -> Result<(Vec<String>, Vec<RowDigest>), Error> {
         let condition = format!("{} = {}", self.digest, quote::text(digest));
         let sql = format!(
             "COUNT(*) FROM {} WHERE {condition} AND {}",
@@ -317,7 +317,7 @@ impl RowDigester {
 
     fn from(&self) -> String {
         match &self.table.key {
-            Some(key) => indexed(&self.table, key),
+            Some(key) => force_index(&self.table, key),
             None => quote::table(&self.table.name),
         }
     }
@@ -326,7 +326,7 @@ impl RowDigester {
         Error::TimedOut {
             address: self.reader.address().to_owned(),
             operation: "a verify query, which repeatedly yielded to other sessions that use the table",
-            limit: PATIENCE,
+            limit: WAIT_TIMEOUT,
         }
     }
 
@@ -334,11 +334,11 @@ impl RowDigester {
     /// keyword.
     async fn read(&mut self, select: String) -> Result<Vec<mysql_async::Row>, Error> {
         let sql = self.flavor.time_limited(TIME_MAX_MS, &select);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             match self.reader.query(&self.table.name, sql.clone()).await {
                 Ok(Some(rows)) => return Ok(rows),
-                Ok(None) if Instant::now() < deadline => sleep(YIELD_PAUSE).await,
+                Ok(None) if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
                 Ok(None) => return Err(self.yielded_too_long()),
                 Err(error) => return Err(error),
@@ -375,7 +375,7 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
     let target = table.on_target();
     let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
-    let definition = Definition::of(&target.create_sql).ok();
+    let definition = Definition::new(&target.create_sql).ok();
     let is_stored = |column: &Column| {
         let line = definition.as_ref().and_then(|definition| definition.column(&column.name));
         !column.is_generated || line.is_some_and(|line| line.contains(") STORED") && !line.contains(") VIRTUAL"))

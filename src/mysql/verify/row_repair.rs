@@ -20,8 +20,8 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::row_display;
 use crate::mysql::sink::ownership::fence;
-use crate::mysql::sink::ownership::meta::{Meta, of_job};
-use crate::mysql::sink::ownership::progress_commit::front_mark;
+use crate::mysql::sink::ownership::meta::{Meta, job_condition};
+use crate::mysql::sink::ownership::progress_commit::origin_mark;
 use crate::mysql::sink::ownership::progress_store;
 use crate::mysql::sink::ownership::registered_session;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
@@ -91,7 +91,7 @@ impl RepairSql {
     ///
     /// # Errors
     /// The row does not match the table's definition.
-    fn counted(&self, row: &Row, before: u64, after: u64, apply: &ApplySession) -> Result<Vec<CheckedStatement>, Error> {
+    fn adjust_count(&self, row: &Row, before: u64, after: u64, apply: &ApplySession) -> Result<Vec<CheckedStatement>, Error> {
         let Some(more) = after.checked_sub(before) else {
             let mut delete = self.0.delete_exactly(row)?;
             delete.expected = before - after;
@@ -128,7 +128,7 @@ pub(crate) struct RowRepair {
     table: TableName,
     sql: RepairSql,
     /// Mark that keeps the reverse job from replicating the repair to the source; `None` if this job has no loop guard.
-    front_mark: Option<String>,
+    origin_mark: Option<String>,
 }
 
 impl RowRepair {
@@ -152,11 +152,15 @@ impl RowRepair {
         }
         let mut apply = ApplySession::connect(&sink.endpoint).await?;
         registered_session::register(&mut control, &meta, job, epoch, apply.session()).await?;
-        let sql = format!("SELECT source_uuid FROM {} WHERE {}", meta.table("progress"), of_job(job));
+        let sql = format!(
+            "SELECT source_uuid FROM {} WHERE {}",
+            meta.table("progress"),
+            job_condition(job)
+        );
         let origin = Origin::default().through(&control.first::<String>(sql).await?.unwrap_or_default());
         Ok(Self {
             sql: RepairSql::new(table.on_target().into_owned(), apply.session().flavor()),
-            front_mark: sink.has_loop_guard.then(|| front_mark(&meta, job, &origin)),
+            origin_mark: sink.has_loop_guard.then(|| origin_mark(&meta, job, &origin)),
             apply,
             control,
             meta,
@@ -193,17 +197,17 @@ impl RowRepair {
         let count = format!(
             "SELECT COUNT(*) FROM {} WHERE {} FOR UPDATE",
             self.sql.0.quoted_name(),
-            self.sql.0.exactly(row)?
+            self.sql.0.exact_condition(row)?
         );
         if self.apply.session().first::<u64>(count).await? != Some(before) {
             return self.rollback().await.map(|()| false);
         }
-        let statements = self.sql.counted(row, before, after, &self.apply)?;
+        let statements = self.sql.adjust_count(row, before, after, &self.apply)?;
         self.execute(&statements).await
     }
 
     async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
-        let error = match self.apply.execute_marked(self.front_mark.as_deref(), statements).await {
+        let error = match self.apply.execute_marked(self.origin_mark.as_deref(), statements).await {
             Ok(()) => return Ok(true),
             Err(GroupFailure::Statement { error: None, .. }) => return self.apply.rollback().await.map(|()| false),
             Err(GroupFailure::Statement { error: Some(error), .. }) => error,
@@ -232,7 +236,7 @@ impl RowRepair {
         let sql = format!(
             "SELECT epoch FROM {} WHERE {} LOCK IN SHARE MODE",
             self.meta.table("fence"),
-            of_job(&self.job)
+            job_condition(&self.job)
         );
         let found = self.apply.session().first::<u64>(sql).await?.map(Epoch);
         if found != Some(self.epoch) {

@@ -14,7 +14,7 @@ use peer::commands::inspect::conflicts::ConflictsView;
 use peer::commands::inspect::explain::ExplainView;
 use peer::commands::inspect::history::{EventView, JobHistoryView};
 use peer::commands::inspect::jobs::{JobLine, JobsView, OwnerView};
-use peer::commands::inspect::members::{MemberStanding, MemberView, MembersView};
+use peer::commands::inspect::members::{MemberStatus, MemberView, MembersView};
 use peer::commands::inspect::status::StatusView;
 use peer::commands::inspect::verify::VerifyView;
 use peer::commands::inspect::version::VersionView;
@@ -25,7 +25,7 @@ use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
 use peer::commands::placement::{PlacementSummaryView, PlacementView};
 use peer::commands::target::TargetView;
-use peer::commands::{Answering, Command, CommandAnswer, CommandRunner};
+use peer::commands::{AnswerFuture, Command, CommandAnswer, CommandRunner};
 use peer::config::job::parse_job;
 use peer::config::job_set::parse_settings;
 use peer::core::access::audit::AuditEntry;
@@ -153,7 +153,7 @@ fn orders() -> StatusView {
     view.source.endpoint = Some("172.100.9.1:3306".to_owned());
     view.sink.peer = Some("bj-1".to_owned());
     view.sink.endpoint = Some("172.100.9.2:3306".to_owned());
-    view.absorb(&SinkStatus {
+    view.fill_from_sink(&SinkStatus {
         epoch: Epoch(3),
         applied: "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-140".to_owned(),
         binlog_file: "binlog.000003".to_owned(),
@@ -260,7 +260,7 @@ fn planned(text: &str) -> PlanView {
 }
 
 impl CommandRunner for ScriptedCluster {
-    fn run(&self, _: &Caller, command: Command) -> Answering<'_> {
+    fn run(&self, _: &Caller, command: Command) -> AnswerFuture<'_> {
         Box::pin(async move {
             if !self.command_time.is_zero() {
                 tokio::time::sleep(self.command_time).await;
@@ -352,7 +352,7 @@ impl ScriptedCluster {
             }
             Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
             Command::Forget(forget) => CommandAnswer::Forget(peer_change(&forget.peer, "forget")?),
-            Command::Explain(explain) => CommandAnswer::Explain(ExplainView::of(&explain.code)?),
+            Command::Explain(explain) => CommandAnswer::Explain(ExplainView::new(&explain.code)?),
             Command::Token(_) => CommandAnswer::Token(TokensView::default()),
             Command::Audit(_) => CommandAnswer::Audit(AuditView {
                 entries: self.audit.lock().unwrap().clone(),
@@ -383,7 +383,7 @@ fn members() -> MembersView {
     let member = |name: &str, datacenter: &str, is_self| MemberView {
         name: name.to_owned(),
         id: format!("id-of-{name}"),
-        state: MemberStanding::Alive,
+        state: MemberStatus::Alive,
         datacenter: datacenter.to_owned(),
         class: String::new(),
         meta: [("rack".to_owned(), "r1".to_owned())].into(),
@@ -509,7 +509,7 @@ fn checked(text: &str) -> CheckView {
         checks.add(Side::Source, "sh-1", [bad]);
     }
     checks.0.push(remark());
-    CheckView::of("orders", "sh-1", checks)
+    CheckView::new("orders", "sh-1", checks)
 }
 
 fn granted(job: &JobOrText) -> Result<GrantsView, CommandError> {
@@ -520,7 +520,7 @@ fn granted(job: &JobOrText) -> Result<GrantsView, CommandError> {
         JobOrText::Name(name) => known(name, text)?,
     };
     let spec = parse_job(text).map_err(CommandError::invalid)?;
-    Ok(GrantsView::of(&spec))
+    Ok(GrantsView::new(&spec))
 }
 
 /// Refuses a text with `broken` in it, for two faults at once.

@@ -266,7 +266,7 @@ impl World {
 
     pub fn feed(&mut self, at: usize, event: NominationEvent) {
         if self.mutation == Mutation::NoProtection
-            && matches!(event, NominationEvent::SignOfOwner { .. } | NominationEvent::PeerHeartbeat(_))
+            && matches!(event, NominationEvent::OwnerSeen { .. } | NominationEvent::PeerHeartbeat(_))
         {
             return;
         }
@@ -278,7 +278,7 @@ impl World {
     }
 
     fn run(&mut self, at: usize, effect: NominationEffect) {
-        if !matches!(effect, NominationEffect::SeekOwner(_)) {
+        if !matches!(effect, NominationEffect::ProbeOwner(_)) {
             self.note(|| format!("p{at}: {effect:?}"));
         }
         match effect {
@@ -289,7 +289,7 @@ impl World {
                 }
                 self.feed(at, NominationEvent::TaskEnded(Disposition::Retry, "cancelled".into()));
             }
-            NominationEffect::SeekOwner(id) => self.seek(at, id.as_ref()),
+            NominationEffect::ProbeOwner(id) => self.seek(at, id.as_ref()),
             NominationEffect::ReleaseClaim => {
                 let peer = &mut self.peers[at];
                 if let Some(claim) = peer.claim.as_mut().filter(|claim| claim.owner == peer.id) {
@@ -330,7 +330,7 @@ impl World {
         let answers = owner.is_some_and(|owner| self.is_up(owner) && !self.is_cut(at, owner) && !self.is_cut(owner, at));
         let last = self.target.rows.last().filter(|row| self.now - row.at < QUIET_MAX_MS);
         if answers || (self.peers[at].reaches_target && last.is_some_and(|row| row.writer != at)) {
-            self.feed(at, NominationEvent::SignOfOwner { lasts: PROTECTION });
+            self.feed(at, NominationEvent::OwnerSeen { lasts: PROTECTION });
         }
     }
 

@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::ddl::statement::{self, DdlStatement};
 use peer::core::row::change::{Change, Row};
-use peer::core::sql::token::Reading;
+use peer::core::sql::token::ParseMode;
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
@@ -146,7 +146,7 @@ impl Recorder {
     }
 
     async fn stream(&mut self, sql: String) -> Vec<Step> {
-        let reading = Reading {
+        let reading = ParseMode {
             sql_mode: 0,
             client_collation: 255,
         };

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer::core::format::encoder::Encoder;
 use peer::core::format::error::FormatError;
-use peer::core::format::record::{ChunkPlace, Record, RecordSource, SchemaEvent};
+use peer::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
 use peer::core::format::spec::{RecordFormat, RecordSpec};
-use peer::core::stream::gtid_set::Gtid;
+use peer::core::stream::gtid_set::TransactionId;
 use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableSchema};
 
@@ -54,7 +54,7 @@ impl<'a> Replay<'a> {
         self.encode(&tables, |encoder, source, out| {
             encoder.copy_begins(&ids, source, out)?;
             filled.iter().enumerate().try_for_each(|(at, (id, (_, rows)))| {
-                let place = ChunkPlace {
+                let place = ChunkPosition {
                     is_first_of_table: true,
                     is_last_of_table: true,
                     is_first_of_copy: at == 0,
@@ -98,7 +98,7 @@ impl<'a> Replay<'a> {
             }
             Step::Copy(copied) if !file.has_table(&copied.0.name) => {}
             Step::Copy(copied) => self.encode(std::slice::from_ref(&copied.0), |encoder, source, out| {
-                encoder.chunk(SchemaId(0), &copied.1, ChunkPlace::default(), source, out)
+                encoder.chunk(SchemaId(0), &copied.1, ChunkPosition::default(), source, out)
             }),
         }
     }
@@ -127,7 +127,7 @@ impl<'a> Replay<'a> {
         tables: &[TableSchema],
         feed: impl FnOnce(&mut Encoder, &RecordSource<'_>, &mut Vec<Record>) -> Result<(), FormatError>,
     ) {
-        let gtid = Gtid::parse("11111111-1111-1111-1111-111111111111:7").unwrap();
+        let gtid = TransactionId::parse("11111111-1111-1111-1111-111111111111:7").unwrap();
         let source = RecordSource {
             gtid: Some(&gtid),
             thread: Some(9),

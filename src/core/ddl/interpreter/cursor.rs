@@ -17,7 +17,7 @@ pub(super) struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     pub(super) fn new(bytes: &[u8], session: &'a DdlSession) -> Result<Self> {
-        let reading = session.reading();
+        let reading = session.parse_mode();
         let undecodable = || Unsupported("the statement contains text that is not UTF-8".into());
         let text = characters(bytes, reading.client_collation).ok_or_else(undecodable)?;
         let mut tokens = spanned(&text, reading.escapes());
@@ -110,14 +110,14 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn is_at_string(&self) -> bool {
-        self.peek(0).starts_with('\'') || self.peek(0).starts_with('"') && !self.session.reading().has_ansi_quotes()
+        self.peek(0).starts_with('\'') || self.peek(0).starts_with('"') && !self.session.parse_mode().has_ansi_quotes()
     }
 
     pub(super) fn string(&mut self) -> Result<String> {
         if !self.is_at_string() {
             return Err(self.unexpected());
         }
-        let has_escapes = self.session.reading().escapes().are_in('\'');
+        let has_escapes = self.session.parse_mode().escapes().apply_in('\'');
         Ok(unescaped(&self.token()?, has_escapes))
     }
 

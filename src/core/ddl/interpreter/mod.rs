@@ -44,7 +44,7 @@ pub fn created_like(name: &TableName, model: &TableSchema) -> TableSchema {
         name: name.clone(),
         // If the model's definition cannot be parsed, keep it unchanged. `altered` reports the error if the table is ever
         // altered.
-        create_sql: Table::of(model).map_or_else(
+        create_sql: Table::new(model).map_or_else(
             |_| model.create_sql.clone(),
             |table| Table { counter: 0, ..table }.create_sql(name),
         ),
@@ -60,7 +60,7 @@ pub fn altered(before: &TableSchema, text: &[u8], session: &DdlSession, schema_c
     // CONVERT TO CHARACTER SET DEFAULT refers to the session's default schema, not to the table's schema.
     let session_collation = (session.default_schema == before.name.schema).then_some(schema_collation);
     let alteration = AlterClauses::parse(&mut Cursor::new(text, session)?, session_collation)?;
-    Ok(alteration.apply(Table::of(before)?, session)?.schema(before))
+    Ok(alteration.apply(Table::new(before)?, session)?.schema(before))
 }
 
 /// Returns the default collation that CREATE DATABASE or ALTER DATABASE sets; `None` if the statement names neither a character set

@@ -75,7 +75,7 @@ impl Table {
         Ok(table)
     }
 
-    pub(super) fn of(schema: &TableSchema) -> Result<Self> {
+    pub(super) fn new(schema: &TableSchema) -> Result<Self> {
         let invalid = |reason: &str| Unsupported(format!("the previous definition of {} is unreadable: {reason}", schema.name));
         let session = DdlSession::default();
         let cursor = &mut Cursor::new(schema.create_sql.as_bytes(), &session)?;

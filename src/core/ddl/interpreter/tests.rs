@@ -32,7 +32,7 @@ fn key(table: &TableSchema) -> Option<(&str, &[usize])> {
 }
 
 #[test]
-fn columns_are_spelled_as_the_server_prints_them() {
+fn column_definitions_match_server_output() {
     for (written, printed) in [
         ("BOOL DEFAULT TRUE", "tinyint(1) DEFAULT '1'"),
         ("INT(5) ZEROFILL DEFAULT 3", "int(5) unsigned zerofill DEFAULT '00003'"),
@@ -87,7 +87,7 @@ fn clauses_match_old_names_and_positions_match_new_names() {
 }
 
 #[test]
-fn the_row_key_follows_generated_index_names() {
+fn row_key_follows_generated_index_names() {
     let before = table("a INT NOT NULL, b INT NOT NULL, KEY (a), UNIQUE (a, b), UNIQUE (b)");
     assert_eq!(
         (key(&before), before.has_secondary_unique),
@@ -99,7 +99,7 @@ fn the_row_key_follows_generated_index_names() {
 }
 
 #[test]
-fn a_unique_key_replaces_the_implicit_index_of_a_foreign_key() {
+fn unique_key_replaces_the_implicit_index_of_a_foreign_key() {
     let before = table("p INT NOT NULL, FOREIGN KEY (p) REFERENCES parent (id)");
     assert_eq!(key(&alter(&before, "ADD UNIQUE (p)").unwrap()), Some(("p", &[0][..])));
     let create_sql = "CREATE TABLE `t` (\n  `p` int NOT NULL,\n  KEY `p` (`p`),\n  \
@@ -121,7 +121,7 @@ fn conversion_widens_text_and_skips_binary_columns() {
 }
 
 #[test]
-fn labels_keep_characters_that_the_server_prints_as_question_marks() {
+fn labels_keep_supplementary_characters() {
     let mut before = table("a ENUM('😀', 'b')");
     before.create_sql = before.create_sql.replace('😀', "?");
     let members = vec!["😀".to_owned(), "b".to_owned()];
@@ -132,7 +132,7 @@ fn labels_keep_characters_that_the_server_prints_as_question_marks() {
 }
 
 #[test]
-fn a_copy_has_its_own_name_and_no_counter() {
+fn create_like_gets_new_name_and_no_counter() {
     let model = create("CREATE TABLE t (id SERIAL) AUTO_INCREMENT = 5").unwrap();
     let copy = created_like(&TableName::new("s", "u"), &model);
     assert_eq!(
@@ -206,7 +206,7 @@ fn database_options_yield_a_collation() {
 }
 
 #[test]
-fn collations_are_named_by_number() {
+fn resolves_collation_ids() {
     assert_eq!(
         (0..=u16::MAX).filter_map(collation_name).count(),
         286 + 2,

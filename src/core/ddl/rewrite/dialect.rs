@@ -9,8 +9,8 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use data_encoding::HEXUPPER;
 
-use crate::core::ddl::rewrite::{Edit, Read};
-use crate::core::sql::token::{Reading, SqlToken};
+use crate::core::ddl::rewrite::{Edit, Tokenized};
+use crate::core::sql::token::{ParseMode, SqlToken};
 use crate::core::table::schema::TableName;
 
 /// MariaDB's types that are stored as BINARY, with their lengths.
@@ -64,7 +64,7 @@ pub(crate) fn binary_default(type_name: &str, value: &str) -> Option<String> {
 
 /// Makes the default collation of utf8mb4 explicit in a definition from MySQL 5.7, because later servers have a different
 /// default.
-pub(crate) fn with_utf8mb4_collation(create_sql: &str, reading: Reading) -> String {
+pub(crate) fn with_utf8mb4_collation(create_sql: &str, reading: ParseMode) -> String {
     let text = edit(create_sql.as_bytes(), reading, |read| {
         let lacks_it = |at: &usize| read.word(*at, "utf8mb4") && !read.word(at + 1, "collate");
         let explicit = |at: usize| {
@@ -77,7 +77,7 @@ pub(crate) fn with_utf8mb4_collation(create_sql: &str, reading: Reading) -> Stri
 }
 
 /// Rewrites a MySQL 5.7 statement for later servers by removing the `CHECK` constraints, which 5.7 parses but ignores.
-pub(crate) fn of_mysql_5_7(text: &[u8], reading: Reading) -> Vec<u8> {
+pub(crate) fn from_mysql_5_7(text: &[u8], reading: ParseMode) -> Vec<u8> {
     let text = edit(text, reading, |read| {
         let Some(body) = read.body_at().filter(|_| read.word(1, "table")) else {
             return Vec::new();
@@ -102,9 +102,9 @@ pub(crate) fn of_mysql_5_7(text: &[u8], reading: Reading) -> Vec<u8> {
 
 /// Rewrites MariaDB-specific syntax, and also returns whether the statement was `CREATE OR REPLACE TABLE`. `definition_of`
 /// returns a table's `SHOW CREATE TABLE` from before the statement, which is used to resolve each `IF EXISTS`.
-pub(crate) fn of_mariadb<'a>(
+pub(crate) fn from_mariadb<'a>(
     text: &[u8],
-    reading: Reading,
+    reading: ParseMode,
     default_schema: &str,
     definition_of: impl Fn(TableName) -> Option<&'a str>,
 ) -> (Vec<u8>, bool) {
@@ -124,13 +124,13 @@ pub(crate) fn of_mariadb<'a>(
             )
         }))
     });
-    let is_replace = |read: &Read<'_>| read.word(0, "create") && read.word(2, "replace") && read.word(3, "table");
-    let replaces_table = Read::of(&text, reading).is_some_and(|read| is_replace(&read));
+    let is_replace = |read: &Tokenized<'_>| read.word(0, "create") && read.word(2, "replace") && read.word(3, "table");
+    let replaces_table = Tokenized::new(&text, reading).is_some_and(|read| is_replace(&read));
     let text = edit(&text, reading, |read| read.standard_head());
     let text = edit(&text, reading, |read| read.index_as_alter().unwrap_or_default());
     let text = edit(&text, reading, |read| {
         let table = read.tables(default_schema).and_then(|tables| tables.into_iter().next());
-        read.decided_conditions(table.and_then(|(_, name, _)| definition_of(name)))
+        read.resolve_conditions(table.and_then(|(_, name, _)| definition_of(name)))
     });
     let text = edit(&text, reading, |read| {
         read.columns()
@@ -142,7 +142,7 @@ pub(crate) fn of_mariadb<'a>(
 }
 
 /// Returns a definition in which MariaDB's types, collations, defaults and options are replaced by MySQL's.
-pub(crate) fn for_mysql(text: &[u8], reading: Reading) -> Vec<u8> {
+pub(crate) fn for_mysql(text: &[u8], reading: ParseMode) -> Vec<u8> {
     edit(text, reading, |read| {
         let columns = read.columns();
         let mut edits = Vec::from_iter(columns.iter().flat_map(|column| read.mysql_column(column)));
@@ -167,7 +167,7 @@ pub(crate) fn for_mysql(text: &[u8], reading: Reading) -> Vec<u8> {
 }
 
 /// Replaces MySQL's `DROP CHECK` with `DROP CONSTRAINT`, which MariaDB understands.
-pub(crate) fn for_mariadb(text: &[u8], reading: Reading) -> Vec<u8> {
+pub(crate) fn for_mariadb(text: &[u8], reading: ParseMode) -> Vec<u8> {
     edit(text, reading, |read| {
         let drops = read
             .alter_clauses()
@@ -180,7 +180,7 @@ pub(crate) fn for_mariadb(text: &[u8], reading: Reading) -> Vec<u8> {
 }
 
 /// Returns a definition without `ALGORITHM=INSTANT`, which MySQL 5.7 does not know.
-pub(crate) fn for_mysql_5_7(text: &[u8], reading: Reading) -> Vec<u8> {
+pub(crate) fn for_mysql_5_7(text: &[u8], reading: ParseMode) -> Vec<u8> {
     edit(text, reading, |read| {
         let algorithms = (0..read.tokens.len())
             .filter(|at| read.word(*at, "algorithm"))
@@ -191,21 +191,22 @@ pub(crate) fn for_mysql_5_7(text: &[u8], reading: Reading) -> Vec<u8> {
 }
 
 /// Whether a statement names utf8mb4 without a collation. Also true if the statement cannot be decoded.
-pub(crate) fn has_implicit_utf8mb4(text: &[u8], reading: Reading) -> bool {
-    let is_implicit = |read: &Read<'_>, at| {
+pub(crate) fn has_implicit_utf8mb4(text: &[u8], reading: ParseMode) -> bool {
+    let is_implicit = |read: &Tokenized<'_>, at| {
         read.bare(at).is_some_and(|name| name.eq_ignore_ascii_case("utf8mb4")) && !read.word(at + 1, "collate")
     };
-    Read::of(text, reading).is_none_or(|read| (0..read.tokens.len()).any(|at| is_implicit(&read, at)))
+    Tokenized::new(text, reading).is_none_or(|read| (0..read.tokens.len()).any(|at| is_implicit(&read, at)))
 }
 
 /// Whether a statement has `AS (`, as the definition of a generated column does.
-pub(crate) fn has_generated_column(text: &[u8], reading: Reading) -> bool {
-    Read::of(text, reading).is_some_and(|read| (0..read.tokens.len()).any(|at| read.word(at, "as") && read.is_sign(at + 1, '(')))
+pub(crate) fn has_generated_column(text: &[u8], reading: ParseMode) -> bool {
+    Tokenized::new(text, reading)
+        .is_some_and(|read| (0..read.tokens.len()).any(|at| read.word(at, "as") && read.is_sign(at + 1, '(')))
 }
 
 /// Applies the edits that `find` returns. A text that cannot be read is unchanged.
-fn edit(text: &[u8], reading: Reading, find: impl FnOnce(&Read<'_>) -> Vec<Edit>) -> Vec<u8> {
-    let Some(read) = Read::of(text, reading) else {
+fn edit(text: &[u8], reading: ParseMode, find: impl FnOnce(&Tokenized<'_>) -> Vec<Edit>) -> Vec<u8> {
+    let Some(read) = Tokenized::new(text, reading) else {
         return text.to_vec();
     };
     let mut edits = find(&read);
@@ -216,7 +217,7 @@ fn edit(text: &[u8], reading: Reading, find: impl FnOnce(&Read<'_>) -> Vec<Edit>
     read.edited(edits)
 }
 
-fn with_quoted_words(text: &[u8], reading: Reading) -> Vec<u8> {
+fn with_quoted_words(text: &[u8], reading: ParseMode) -> Vec<u8> {
     edit(text, reading, |read| {
         let is_name = |at: &usize| {
             let is_call = read.is_any(*at, &["row", "last_value"]) && read.is_sign(at + 1, '(');
@@ -240,7 +241,7 @@ struct ColumnSpan {
     is_clause: bool,
 }
 
-impl Read<'_> {
+impl Tokenized<'_> {
     fn text_of(&self, first: usize, last: usize) -> &str {
         &self.characters[self.span(first, last)]
     }
@@ -380,7 +381,7 @@ impl Read<'_> {
 
     /// Resolves each `IF [NOT] EXISTS` of an `ALTER TABLE`, and removes `ALGORITHM` and `LOCK`, whose restrictions differ between
     /// servers.
-    fn decided_conditions(&self, definition: Option<&str>) -> Vec<Edit> {
+    fn resolve_conditions(&self, definition: Option<&str>) -> Vec<Edit> {
         let decide = |(first, last): (usize, usize)| {
             if self.is_any(first, &["algorithm", "lock"]) {
                 return self
@@ -509,7 +510,7 @@ mod tests {
 
     use super::*;
 
-    const READING: Reading = Reading {
+    const READING: ParseMode = ParseMode {
         sql_mode: 0,
         client_collation: 45,
     };
@@ -520,11 +521,11 @@ mod tests {
     }
 
     fn standard(text: &str) -> String {
-        words(&of_mariadb(text.as_bytes(), READING, "s", |_| Some(BEFORE)).0)
+        words(&from_mariadb(text.as_bytes(), READING, "s", |_| Some(BEFORE)).0)
     }
 
     #[test]
-    fn the_syntax_of_mariadb_becomes_that_of_mysql() {
+    fn translates_mariadb_syntax_to_mysql() {
         for (text, expected) in [
             (
                 "SET STATEMENT lock_wait_timeout=5 FOR ALTER ONLINE TABLE IF EXISTS s.t WAIT 3 ADD rank INT, ALGORITHM=NOCOPY",
@@ -567,8 +568,8 @@ mod tests {
     }
 
     #[test]
-    fn the_checks_that_5_7_ignores_are_removed() {
-        let removed = |text: &str| words(&of_mysql_5_7(text.as_bytes(), READING));
+    fn removes_checks_ignored_by_mysql_5_7() {
+        let removed = |text: &str| words(&from_mysql_5_7(text.as_bytes(), READING));
         assert_eq!(
             removed("CREATE TABLE t (rank INT CHECK (rank > 0), CONSTRAINT c CHECK (1))"),
             "CREATE TABLE t (`rank` INT )"
@@ -578,7 +579,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_sequence_of_tokens_panics(
+        fn arbitrary_tokens_never_panic(
             head in prop::sample::select(vec!["CREATE TABLE t", "ALTER TABLE t", "CREATE", "DROP", "ALTER", "RENAME", "TRUNCATE"]),
             tail in prop::collection::vec(prop::sample::select(Vec::from_iter(
                 "( ) , . = t ADD CHANGE INDEX IF NOT EXISTS ON OR REPLACE TABLE JSON uuid DEFAULT 'x' REFERENCES CHECK CONSTRAINT AFTER FIRST COLLATE ignored WAIT LOCK".split(' '),
@@ -587,7 +588,7 @@ mod tests {
             let text = format!("{head} {}", tail.join(" "));
             standard(&text);
             for_mysql(text.as_bytes(), READING);
-            of_mysql_5_7(text.as_bytes(), READING);
+            from_mysql_5_7(text.as_bytes(), READING);
         }
     }
 }

@@ -20,26 +20,26 @@ pub(super) struct ConnectSchema {
 }
 
 impl ConnectSchema {
-    pub(crate) fn of(kind: &'static str) -> Self {
+    pub(crate) fn new(kind: &'static str) -> Self {
         Self { kind, ..Self::default() }
     }
 
     /// Returns the schema of a Kafka Connect logical type, with the schema version set to 1.
     pub(crate) fn logical(kind: &'static str, name: impl Into<String>) -> Self {
-        Self::of(kind).named(name, Some(1))
+        Self::new(kind).named(name, Some(1))
     }
 
     pub(crate) fn array(items: Self) -> Self {
         Self {
             elements: vec![("items", items)],
-            ..Self::of("array")
+            ..Self::new("array")
         }
     }
 
     pub(crate) fn string_map() -> Self {
         Self {
-            elements: vec![("keys", Self::of("string")), ("values", Self::of("string"))],
-            ..Self::of("map")
+            elements: vec![("keys", Self::new("string")), ("values", Self::new("string"))],
+            ..Self::new("map")
         }
     }
 
@@ -80,13 +80,13 @@ impl ConnectSchema {
     }
 
     pub(crate) fn required_fields(self, kind: &'static str, names: &[&str]) -> Self {
-        names.iter().fold(self, |all, name| all.field(name, Self::of(kind)))
+        names.iter().fold(self, |all, name| all.field(name, Self::new(kind)))
     }
 
     pub(crate) fn optional_fields(self, kind: &'static str, names: &[&str]) -> Self {
         names
             .iter()
-            .fold(self, |all, name| all.field(name, Self::of(kind).optional()))
+            .fold(self, |all, name| all.field(name, Self::new(kind).optional()))
     }
 }
 
@@ -122,7 +122,7 @@ pub(super) struct PayloadWrapper(Option<JsonWriter>);
 
 impl PayloadWrapper {
     pub(crate) fn new(has_schemas: bool, schema: impl FnOnce() -> ConnectSchema) -> Self {
-        Self(has_schemas.then(|| JsonWriter::of(schema())))
+        Self(has_schemas.then(|| JsonWriter::new(schema())))
     }
 
     /// Writes the wrapper around the payload that `write_payload` writes, and returns that callback's result.

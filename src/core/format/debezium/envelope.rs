@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::core::format::debezium::control_topic::{HeartbeatTopic, TransactionTopic};
 use crate::core::format::debezium::field::DebeziumField;
 use crate::core::format::debezium::schema_change::SchemaChangeTopic;
-use crate::core::format::debezium::source_block::{EventSubject, SourceBlock, write_fine_times};
+use crate::core::format::debezium::source_block::{EventSubject, SourceBlock, write_precise_times};
 use crate::core::format::debezium::table::DebeziumTable;
 use crate::core::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::core::format::error::FormatError;
 use crate::core::format::json_writer::{JsonWriter, ToJson};
-use crate::core::format::record::{ChunkPlace, FormatWarning, Record, RecordHeaders, RecordSource};
+use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource};
 use crate::core::format::spec::{ContextHeaders, DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::topic::TopicList;
@@ -74,13 +74,13 @@ impl DebeziumEnvelope {
         }
         self.source_block
             .write(subject(event.table, place), event.source, event.gtid(), json);
-        self.write_ending(op, event.order, event.source.now_us, json);
+        self.write_trailer(op, event.order, event.source.now_us, json);
         json.raw("}");
         Ok(())
     }
 
     /// Writes the envelope's fields that come after `source`.
-    fn write_ending(&self, op: &str, order: Option<EventOrder<'_>>, now_us: u64, json: &mut JsonWriter) {
+    fn write_trailer(&self, op: &str, order: Option<EventOrder<'_>>, now_us: u64, json: &mut JsonWriter) {
         let block = order.filter(|_| self.spec.transactions).map(TransactionBlock);
         if self.spec.compat == DebeziumVersion::V2_5 {
             json.member("op", op)
@@ -90,7 +90,7 @@ impl DebeziumEnvelope {
             json.member("transaction", block)
                 .member("op", op)
                 .member("ts_ms", now_us / 1000);
-            write_fine_times(now_us, json);
+            write_precise_times(now_us, json);
         }
     }
 
@@ -99,7 +99,7 @@ impl DebeziumEnvelope {
             let gtid = source.gtid.map(ToString::to_string);
             json.null_member("before").null_member("after");
             self.source_block.write(subject(table, None), source, gtid, json);
-            self.write_ending("t", None, source.now_us, json);
+            self.write_trailer("t", None, source.now_us, json);
         });
         table.control_record(None, value)
     }
@@ -224,7 +224,7 @@ impl ToJson for TransactionBlock<'_> {
     }
 }
 
-fn subject(table: &RecordTable, place: Option<ChunkPlace>) -> EventSubject<'_> {
+fn subject(table: &RecordTable, place: Option<ChunkPosition>) -> EventSubject<'_> {
     EventSubject {
         database: &table.name().schema,
         table: Some(&table.name().table),

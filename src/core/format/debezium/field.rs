@@ -125,33 +125,35 @@ impl<'a> DebeziumField<'a> {
             ColumnKind::Int { bytes, unsigned } => self.integer_schema(bytes, unsigned),
             ColumnKind::Decimal { precision, scale } => match self.spec.decimal {
                 DecimalMode::Precise => decimal_schema(precision, scale),
-                DecimalMode::String => ConnectSchema::of("string"),
-                DecimalMode::Double => ConnectSchema::of("double"),
+                DecimalMode::String => ConnectSchema::new("string"),
+                DecimalMode::Double => ConnectSchema::new("double"),
             },
-            ColumnKind::Float if !self.has_scale() => ConnectSchema::of("float"),
-            ColumnKind::Float | ColumnKind::Double => ConnectSchema::of("double"),
-            ColumnKind::Bit { bits: 1 } => ConnectSchema::of("boolean"),
+            ColumnKind::Float if !self.has_scale() => ConnectSchema::new("float"),
+            ColumnKind::Float | ColumnKind::Double => ConnectSchema::new("double"),
+            ColumnKind::Bit { bits: 1 } => ConnectSchema::new("boolean"),
             ColumnKind::Bit { bits } => ConnectSchema::logical("bytes", "io.debezium.data.Bits").parameter("length", Some(bits)),
             ColumnKind::Year => ConnectSchema::logical("int32", "io.debezium.time.Year"),
             ColumnKind::Date => time(TemporalKind::Date, 0),
             ColumnKind::Time { fsp } => time(TemporalKind::Time, fsp),
             ColumnKind::DateTime { fsp } => time(TemporalKind::DateTime, fsp),
             ColumnKind::Timestamp { fsp } => time(TemporalKind::Timestamp, fsp),
-            ColumnKind::Char { .. } | ColumnKind::VarChar { .. } | ColumnKind::Text { .. } => ConnectSchema::of("string"),
+            ColumnKind::Char { .. } | ColumnKind::VarChar { .. } | ColumnKind::Text { .. } => ConnectSchema::new("string"),
             ColumnKind::Binary { .. } | ColumnKind::VarBinary { .. } | ColumnKind::Blob { .. } => match self.spec.binary {
-                BinaryMode::Bytes => ConnectSchema::of("bytes"),
-                _ => ConnectSchema::of("string"),
+                BinaryMode::Bytes => ConnectSchema::new("bytes"),
+                _ => ConnectSchema::new("string"),
             },
             ColumnKind::Json => ConnectSchema::logical("string", "io.debezium.data.Json"),
             ColumnKind::Geometry => self.geometry_schema(),
-            ColumnKind::Vector => ConnectSchema::array(ConnectSchema::of("float")).named("io.debezium.data.FloatVector", Some(1)),
+            ColumnKind::Vector => {
+                ConnectSchema::array(ConnectSchema::new("float")).named("io.debezium.data.FloatVector", Some(1))
+            }
             ColumnKind::Enum { ref members } => labels_schema("io.debezium.data.Enum", members),
             ColumnKind::Set { ref members } => labels_schema("io.debezium.data.EnumSet", members),
         }
     }
 
     fn integer_schema(self, bytes: u8, unsigned: bool) -> ConnectSchema {
-        ConnectSchema::of(match bytes + u8::from(unsigned) {
+        ConnectSchema::new(match bytes + u8::from(unsigned) {
             _ if self.is_precise_bigint() => return decimal_schema(BIGINT_DIGITS, 0),
             _ if self.is_boolean() => "boolean",
             1 if self.spec.compat == DebeziumVersion::V3_7 => "int8",
@@ -273,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decimal_takes_one_byte_more_only_when_its_sign_needs_it() {
+    fn decimal_adds_sign_byte_only_if_needed() {
         let cases: [(&str, &[u8]); 5] = [
             ("-0.00", &[0]),
             ("1.27", &[0x7f]),
@@ -282,7 +284,7 @@ mod tests {
             ("-129", &[0xff, 0x7f]),
         ];
         for (decimal, bytes) in cases {
-            let expected = JsonWriter::of(BASE64.encode(bytes));
+            let expected = JsonWriter::new(BASE64.encode(bytes));
             assert_eq!(
                 write_unscaled(decimal, &mut JsonWriter::default()).as_bytes(),
                 expected.as_bytes(),

@@ -13,7 +13,7 @@ use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault, Table
 use crate::core::format::error::FormatError;
 use crate::core::format::jdbc_type::JdbcType;
 use crate::core::format::json_writer::JsonWriter;
-use crate::core::format::record::{ChunkPlace, Record, RecordSource, SchemaEvent};
+use crate::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
 use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RecordTable, own_key_names};
 use crate::core::format::topic::{TopicList, sanitized};
@@ -53,8 +53,8 @@ impl SchemaChangeTopic {
 
     /// Returns the records that drop and create the copied tables.
     pub(crate) fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
-        let record = |statement: &Statement<'_>| self.record(statement, Some(ChunkPlace::default()), source);
-        Statement::of_copy(copied, all).iter().map(record).collect()
+        let record = |statement: &Statement<'_>| self.record(statement, Some(ChunkPosition::default()), source);
+        Statement::for_copy(copied, all).iter().map(record).collect()
     }
 
     /// Returns the records of a statement in the binlog.
@@ -62,13 +62,13 @@ impl SchemaChangeTopic {
         if event.kind == DdlKind::Truncate && self.spec.compat != DebeziumVersion::V2_5 {
             return Vec::new();
         }
-        Statement::of_event(event)
+        Statement::from_event(event)
             .iter()
             .map(|statement| self.record(statement, None, source))
             .collect()
     }
 
-    fn record(&self, statement: &Statement<'_>, place: Option<ChunkPlace>, source: &RecordSource<'_>) -> Record {
+    fn record(&self, statement: &Statement<'_>, place: Option<ChunkPosition>, source: &RecordSource<'_>) -> Record {
         let subject = EventSubject {
             database: statement.database,
             table: statement.table.as_deref(),
@@ -93,7 +93,7 @@ impl SchemaChangeTopic {
     }
 
     fn table(&self, table: &TableSchema) -> JsonWriter {
-        let declared = TableDeclaration::of(table);
+        let declared = TableDeclaration::new(table);
         let columns = table.columns.iter().zip(&declared.columns).zip(1..);
         let columns = columns.map(|((column, declared), position)| self.column(column, declared, position));
         JsonWriter::object(|json| {
@@ -136,7 +136,7 @@ impl SchemaChangeTopic {
 }
 
 impl<'a> Statement<'a> {
-    fn of_copy(copied: &[&'a RecordTable], all: &[RecordTable]) -> Vec<Self> {
+    fn for_copy(copied: &[&'a RecordTable], all: &[RecordTable]) -> Vec<Self> {
         let by_name: BTreeMap<_, _> = copied.iter().map(|table| (table.name(), table.schema())).collect();
         let mut statements: Vec<_> = by_name.keys().map(|name| Self::drop_table(name, true)).collect();
         let tables: Vec<_> = by_name.values().copied().collect();
@@ -150,22 +150,22 @@ impl<'a> Statement<'a> {
                     format!("DROP DATABASE IF EXISTS {}", quoted(database)),
                     create_database(tables[0]),
                 ];
-                statements.extend(recreate.map(|sql| Self::of_database(sql, database)));
+                statements.extend(recreate.map(|sql| Self::for_database(sql, database)));
             }
-            statements.push(Self::of_database(format!("USE {}", quoted(database)), database));
-            let create = |table: &&'a TableSchema| Self::of_table(&table.create_sql, "CREATE", &table.name, Some(table));
+            statements.push(Self::for_database(format!("USE {}", quoted(database)), database));
+            let create = |table: &&'a TableSchema| Self::for_table(&table.create_sql, "CREATE", &table.name, Some(table));
             statements.extend(tables.iter().map(create));
         }
         statements
     }
 
-    fn of_event(event: &SchemaEvent<'a>) -> Vec<Self> {
+    fn from_event(event: &SchemaEvent<'a>) -> Vec<Self> {
         let names: Vec<_> = event.named_tables().map(|(name, ..)| name.table.as_str()).collect();
         let database = event.named_tables().next().map_or(event.database, |(name, ..)| &name.schema);
         let without_change = |table| {
             vec![Self {
                 table,
-                ..Self::of_database(event.sql.to_owned(), database)
+                ..Self::for_database(event.sql.to_owned(), database)
             }]
         };
         match event.kind {
@@ -179,8 +179,8 @@ impl<'a> Statement<'a> {
             .any(|token| token.is_word("EXISTS"));
         let statements = event.named_tables().map(|(name, before, after)| match (before, after) {
             (_, None) => Self::drop_table(name, if_exists),
-            (None, _) => Self::of_table(event.sql, "CREATE", name, after),
-            _ => Self::of_table(event.sql, "ALTER", name, after),
+            (None, _) => Self::for_table(event.sql, "CREATE", name, after),
+            _ => Self::for_table(event.sql, "ALTER", name, after),
         });
         statements
             .map(|statement| Self {
@@ -190,7 +190,7 @@ impl<'a> Statement<'a> {
             .collect()
     }
 
-    fn of_database(sql: String, database: &'a str) -> Self {
+    fn for_database(sql: String, database: &'a str) -> Self {
         Self {
             sql,
             database,
@@ -199,7 +199,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    fn of_table(sql: &str, kind: &'static str, name: &'a TableName, after: Option<&'a TableSchema>) -> Self {
+    fn for_table(sql: &str, kind: &'static str, name: &'a TableName, after: Option<&'a TableSchema>) -> Self {
         Self {
             sql: sql.to_owned(),
             database: &name.schema,
@@ -211,7 +211,7 @@ impl<'a> Statement<'a> {
     fn drop_table(name: &'a TableName, if_exists: bool) -> Self {
         let condition = if if_exists { "IF EXISTS " } else { "" };
         let sql = format!("DROP TABLE {condition}{}.{}", quoted(&name.schema), quoted(&name.table));
-        Self::of_table(&sql, "DROP", name, None)
+        Self::for_table(&sql, "DROP", name, None)
     }
 }
 
@@ -236,7 +236,7 @@ fn default_expression(default: &DeclaredDefault) -> String {
 }
 
 fn value_schema(source_block: &SourceBlock) -> ConnectSchema {
-    let strings = ConnectSchema::array(ConnectSchema::of("string")).optional();
+    let strings = ConnectSchema::array(ConnectSchema::new("string")).optional();
     let column = ConnectSchema::logical("struct", "io.debezium.connector.schema.Column")
         .required_fields("string", &["name"])
         .required_fields("int32", &["jdbcType"])

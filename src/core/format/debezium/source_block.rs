@@ -2,7 +2,7 @@
 
 use crate::core::format::debezium::connect_schema::ConnectSchema;
 use crate::core::format::json_writer::{JsonWriter, ToJson};
-use crate::core::format::record::{ChunkPlace, RecordSource};
+use crate::core::format::record::{ChunkPosition, RecordSource};
 use crate::core::format::spec::{DebeziumVersion, RecordSpec};
 
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +11,7 @@ pub(super) struct EventSubject<'a> {
     /// `None` if the event concerns a whole database.
     pub table: Option<&'a str>,
     /// `None` if the event is not part of the copy.
-    pub place: Option<ChunkPlace>,
+    pub place: Option<ChunkPosition>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,8 +50,8 @@ impl SourceBlock {
         let snapshot = ConnectSchema::logical("string", "io.debezium.data.Enum")
             .optional()
             .parameter("allowed", Some(labels))
-            .with_default(Some(JsonWriter::of("false")));
-        ConnectSchema::of("struct")
+            .with_default(Some(JsonWriter::new("false")));
+        ConnectSchema::new("struct")
             .named("io.debezium.connector.mysql.Source", self.is_release_3.then_some(1))
             .required_fields("string", &["version", "connector", "name"])
             .required_fields("int64", &["ts_ms"])
@@ -83,7 +83,7 @@ impl SourceBlock {
             .member("db", subject.database)
             .null_member("sequence");
         if self.is_release_3 {
-            write_fine_times(source.commit_us, json);
+            write_precise_times(source.commit_us, json);
         }
         json.member("table", subject.table)
             .member("server_id", source.server_id)
@@ -98,11 +98,11 @@ impl SourceBlock {
 }
 
 /// Writes `ts_us` and `ts_ns`, which Debezium 3 adds to each `ts_ms`.
-pub(super) fn write_fine_times(time_us: u64, json: &mut JsonWriter) {
+pub(super) fn write_precise_times(time_us: u64, json: &mut JsonWriter) {
     json.member("ts_us", time_us).member("ts_ns", time_us.saturating_mul(1000));
 }
 
-fn snapshot_label(place: Option<ChunkPlace>) -> &'static str {
+fn snapshot_label(place: Option<ChunkPosition>) -> &'static str {
     match place {
         None => "false",
         Some(place) if place.is_last_of_copy => "last",

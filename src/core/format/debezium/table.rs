@@ -25,7 +25,7 @@ impl DebeziumTable {
     pub(crate) fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
         let (options, columns) = (&spec.debezium, table.columns());
         check_columns(table, options)?;
-        let name = |column: &RecordColumn| JsonWriter::of(adjusted(column.name(), options));
+        let name = |column: &RecordColumn| JsonWriter::new(adjusted(column.name(), options));
         let null = |column| {
             DebeziumField::new(column, options)
                 .default()
@@ -70,7 +70,7 @@ fn row_schema<'a>(
     options: &DebeziumSpec,
     has_source_types: bool,
 ) -> ConnectSchema {
-    columns.fold(ConnectSchema::of("struct"), |row, column| {
+    columns.fold(ConnectSchema::new("struct"), |row, column| {
         row.field(
             &adjusted(column.name(), options),
             DebeziumField::new(column, options).schema(has_source_types),
@@ -86,7 +86,7 @@ fn value_schema(table: &RecordTable, spec: &RecordSpec) -> ConnectSchema {
         .optional()
         .required_fields("string", &["id"])
         .required_fields("int64", &["total_order", "data_collection_order"]);
-    let envelope = ConnectSchema::of("struct")
+    let envelope = ConnectSchema::new("struct")
         .field("before", row.clone())
         .field("after", row)
         .field("source", SourceBlock::new(spec).schema());

@@ -18,7 +18,7 @@ use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Key, Row};
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
@@ -27,7 +27,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::channel;
 use crate::flow::error::FlowError;
-use crate::flow::join::joined;
+use crate::flow::join::unwrap_join;
 use crate::flow::sink::ApplyJob;
 use crate::flow::source::series::ReaderSeries;
 use crate::mysql::error::Error;
@@ -74,11 +74,11 @@ impl LocalWrites {
         job: &ApplyJob,
         owner: &Owner,
         tables: &GroupTables,
-        acknowledged: &GtidSet,
+        acknowledged: &TransactionSet,
         source_uuid: &str,
     ) -> Result<Self, Error> {
         let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
-        let options = ReaderOptions::of_job(&job.cluster_id, owner.job(), 0, acknowledged.clone(), HEARTBEAT);
+        let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, acknowledged.clone(), HEARTBEAT);
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
             .await?
@@ -94,7 +94,7 @@ impl LocalWrites {
         let (journal, (position, read)) = (Arc::new(Mutex::new(journal)), watch::channel(BinlogPosition::default()));
         let (out, mut events) = channel(QUEUE_BYTES, QUEUE_BATCHES);
         let mut pump = Pump::new(
-            ReaderSeries::of(&format!("{}/sink", owner.job().name)),
+            ReaderSeries::new(&format!("{}/sink", owner.job().name)),
             job.spill.clone(),
             out,
         );
@@ -102,12 +102,12 @@ impl LocalWrites {
         let noting = async move {
             while let Some(batch) = events.recv().await {
                 let (mut journal, position) = (Arc::clone(&shared).lock_owned().await, position.clone());
-                joined(
+                unwrap_join(
                     spawn_blocking(move || {
                         batch
                             .into_item()
                             .into_iter()
-                            .try_for_each(|event| journal.note(event, &position))
+                            .try_for_each(|event| journal.record(event, &position))
                     })
                     .await,
                 )?;
@@ -129,7 +129,7 @@ impl LocalWrites {
     }
 
     /// Returns a future that completes when the binlog has been read up to its current end, or reading has failed.
-    pub(crate) async fn reading(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
+    pub(crate) async fn caught_up(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
         let (end, mut read) = (binlog_end(control).await?, self.read.clone());
         Ok(async move { read.wait_for(|read| is_at_or_after(read, &end)).await.is_ok() })
     }
@@ -137,7 +137,7 @@ impl LocalWrites {
     /// Waits until every change committed before this call has been read. For rows that the caller has locked, all changes are
     /// then known.
     pub(crate) async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
-        let is_read = timeout(LOCKED_WAIT_MAX, self.reading(control).await?).await;
+        let is_read = timeout(LOCKED_WAIT_MAX, self.caught_up(control).await?).await;
         if is_read == Ok(true) {
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl LocalWrites {
                 limit: LOCKED_WAIT_MAX,
             });
         };
-        let Err(error) = joined(following.await);
+        let Err(error) = unwrap_join(following.await);
         Err(as_target_error(error))
     }
 
@@ -217,7 +217,7 @@ impl LocalWrites {
 
     /// Discards the local changes in `acknowledged`. The source already has them, so they cannot be concurrent with any source
     /// transaction that is still to arrive.
-    pub(crate) async fn forget(&self, acknowledged: &GtidSet) {
+    pub(crate) async fn forget(&self, acknowledged: &TransactionSet) {
         let mut journal = self.journal.lock().await;
         journal.versions.forget(acknowledged);
         journal.applied.forget(acknowledged);
@@ -336,17 +336,17 @@ struct Journal {
     source_uuid: String,
     /// The GTID and commit time of the transaction that is being read; `None` if that transaction was replicated from the source
     /// rather than written locally.
-    open: Option<(Gtid, u64)>,
+    open: Option<(TransactionId, u64)>,
 }
 
 impl Journal {
-    fn note(&mut self, event: ReaderEvent, read: &watch::Sender<BinlogPosition>) -> Result<(), FlowError> {
+    fn record(&mut self, event: ReaderEvent, read: &watch::Sender<BinlogPosition>) -> Result<(), FlowError> {
         match event {
             ReaderEvent::Begin { gtid, commit_us, .. } => {
                 self.open = (!Origin::default().with_gtid_server(&gtid).contains(&self.source_uuid)).then_some((gtid, commit_us));
             }
             ReaderEvent::Origin(origin) if origin.contains(&self.source_uuid) => self.open = None,
-            ReaderEvent::Changes { changes, .. } => changes.iter().try_for_each(|change| self.note_change(change))?,
+            ReaderEvent::Changes { changes, .. } => changes.iter().try_for_each(|change| self.record_change(change))?,
             ReaderEvent::Commit { position }
             | ReaderEvent::Prepared { position, .. }
             | ReaderEvent::Resolved { position, .. }
@@ -358,7 +358,7 @@ impl Journal {
         Ok(())
     }
 
-    fn note_change(&mut self, change: &Change) -> Result<(), FlowError> {
+    fn record_change(&mut self, change: &Change) -> Result<(), FlowError> {
         let table = change.table();
         for KeyChange {
             key,

@@ -10,19 +10,19 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::core::apply::concurrent::KeyChange;
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT};
 use crate::core::apply::group::Group;
-use crate::core::apply::stride::Stride;
+use crate::core::apply::stride::Bisector;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
-use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::SchemaId;
 use crate::flow::sink::ApplyJob;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::NextProgress;
-use crate::mysql::sink::committer::{Committer, LOCK_TRIES};
+use crate::mysql::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::mysql::sink::conflicts::local_writes::{LocalWrites, key_changes, lock_keys, lock_statements};
 use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
@@ -70,8 +70,8 @@ impl RowConflicts {
 /// Changes among which there may be conflicts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplayedRows<'a> {
-    OfCopy(&'a [Change]),
-    OfStream(&'a Group),
+    Copied(&'a [Change]),
+    Streamed(&'a Group),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,7 @@ pub(crate) struct SourceTransaction<'a> {
 
 impl SourceTransaction<'_> {
     /// Returns a placeholder for rows of the copy, which belong to no transaction.
-    pub(crate) fn of_the_copy() -> Self {
+    pub(crate) fn for_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,
@@ -97,7 +97,7 @@ impl SourceTransaction<'_> {
 }
 
 /// Returns whether a single row may have caused the failure: a wrong count, or a row that the server rejected.
-pub(crate) fn is_of_a_row(failure: &GroupFailure) -> bool {
+pub(crate) fn is_row_error(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
@@ -113,7 +113,7 @@ pub(crate) struct ConflictState {
     /// The tracker of the target's local writes. `None` unless the job has a `reverse_job` and the stream has reported which of
     /// the target's transactions the source has received.
     local_writes: Option<LocalWrites>,
-    conflict_order: Option<ConflictOrder>,
+    resolve_request: Option<ResolveRequest>,
     /// The transaction that is being applied row by row; empty for rows of the copy.
     replayed_gtid: String,
 }
@@ -131,8 +131,8 @@ impl ConflictState {
         self.is_paired
     }
 
-    pub(crate) fn set_conflict_order(&mut self, order: Option<ConflictOrder>) {
-        self.conflict_order = order;
+    pub(crate) fn set_conflict_order(&mut self, order: Option<ResolveRequest>) {
+        self.resolve_request = order;
     }
 
     /// Stops following the target's own changes. The next stream may have other tables.
@@ -159,7 +159,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Starts following the target's own changes after `acknowledged`, unless they are already being followed.
-    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &TransactionSet) -> Result<(), Error> {
         let (owner, _, progress) = self.committer.split();
         let progress = progress.get();
         match (&self.state.local_writes, &progress.acknowledged) {
@@ -178,7 +178,7 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &self.state.local_writes else {
             return Ok(None);
         };
-        local.reading(self.committer.owner().control()).await.map(Some)
+        local.caught_up(self.committer.owner().control()).await.map(Some)
     }
 
     /// Fails if a row in this group also has a local change on the target that the source had not yet received when it changed
@@ -212,7 +212,7 @@ impl<'a> ConflictResolver<'a> {
         if local.collides(group).await.map_err(GroupFailure::Other)? {
             return Err(GroupFailure::NEEDS_REPLAY);
         }
-        let mark = self.committer.committed().front_mark(self.committer.owner_ref(), &next);
+        let mark = self.committer.committed().origin_mark(self.committer.owner_ref(), &next);
         let outcome = async {
             self.committer.session().execute_marked(mark.as_deref(), statements).await?;
             self.check_local_writes(group).await?;
@@ -221,7 +221,7 @@ impl<'a> ConflictResolver<'a> {
                 .await
         };
         let outcome = outcome.await;
-        match self.committer.session().settle(outcome).await {
+        match self.committer.session().rollback_on_error(outcome).await {
             // Retry one source transaction at a time, because smaller transactions hold fewer locks that could block applications
             // on the target.
             Err(failure) if failure.error().is_some_and(Error::is_lock_conflict) => Err(GroupFailure::NEEDS_REPLAY),
@@ -260,7 +260,7 @@ impl<'a> ConflictResolver<'a> {
                     if !error.is_connection_gone() {
                         self.committer.session().rollback().await?;
                     }
-                    if tries >= LOCK_TRIES || !error.is_lock_conflict() {
+                    if tries >= LOCK_ATTEMPTS || !error.is_lock_conflict() {
                         return Err(error);
                     }
                 }
@@ -272,8 +272,8 @@ impl<'a> ConflictResolver<'a> {
     pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
         self.state.replayed_gtid.clear();
         let group = match rows {
-            ReplayedRows::OfCopy(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
-            ReplayedRows::OfStream(group) => group,
+            ReplayedRows::Copied(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
+            ReplayedRows::Streamed(group) => group,
         };
         self.state
             .replayed_gtid
@@ -294,7 +294,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
-        let mut stride = Stride::over(0..changes.len());
+        let mut stride = Bisector::over(0..changes.len());
         while let Some(batch) = stride.batch() {
             self.committer.keep_alive().await?;
             let is_clean = match &changes[batch] {
@@ -320,7 +320,7 @@ impl<'a> ConflictResolver<'a> {
             .await
         {
             Ok(()) => Ok(true),
-            Err(failure) if is_of_a_row(&failure) => {
+            Err(failure) if is_row_error(&failure) => {
                 self.committer
                     .session()
                     .session()
@@ -342,7 +342,7 @@ impl<'a> ConflictResolver<'a> {
             }
         }
         let keys: Vec<(SchemaId, KeyChange)> = first_changes.into_iter().map(|((table, _), first)| (table, first)).collect();
-        let mut stride = Stride::over(0..keys.len());
+        let mut stride = Bisector::over(0..keys.len());
         while let Some(batch) = stride.batch() {
             self.committer.keep_alive().await?;
             let is_as_expected = match &keys[batch] {
@@ -378,7 +378,7 @@ impl<'a> ConflictResolver<'a> {
         }
         for (resolved, touched) in keys {
             match resolved {
-                Some(resolved) => conflicts.push(self.row_writer(table)?.put_resolved(table, &touched, resolved).await?),
+                Some(resolved) => conflicts.push(self.row_writer(table)?.write_resolved(table, &touched, resolved).await?),
                 None if touched.is_whole => {
                     self.write_row(&touched.to_change(table), conflicts).await?;
                 }
@@ -419,9 +419,9 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Returns what an operator has decided about the transaction that is being applied.
-    fn order(&self) -> Option<&ConflictOrder> {
+    fn order(&self) -> Option<&ResolveRequest> {
         self.state
-            .conflict_order
+            .resolve_request
             .as_ref()
             .filter(|order| order.gtid.to_string() == self.state.replayed_gtid)
     }

@@ -34,7 +34,7 @@ use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTable};
 /// each unique key.
 const FOUND_MAX: usize = 3;
 /// Time limit for finding the conflicting rows. The search scans the table if there is no usable index.
-const INSPECTION_TIME_MAX: Duration = Duration::from_secs(60);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Duplicate value in a unique key.
 const DUPLICATE: u16 = 1062;
 /// Error code when a row event does not find its row.
@@ -61,7 +61,7 @@ pub(crate) struct RowConflict {
     pub incoming: SourceChange,
     pub found: Vec<RowDisplay>,
     /// The conflicting rows have different keys, but share a unique value with this row.
-    pub is_unique_clash: bool,
+    pub is_unique_violation: bool,
     pub resolution: Resolution,
 }
 
@@ -71,7 +71,7 @@ impl RowConflict {
         let row = MismatchedRow {
             table: self.table.to_string(),
             kind: self.kind,
-            is_unique_clash: self.is_unique_clash,
+            is_unique_violation: self.is_unique_violation,
             operation: self.incoming.operation.clone(),
             key: Redactable::sensitive(&self.key),
             condition: Redactable::sensitive(&self.condition),
@@ -97,15 +97,15 @@ pub(crate) struct RowWriter<'a> {
     pub has_paused: bool,
 }
 
-struct Obstacles {
+struct BlockingRows {
     /// The target row that has the change's key, and whether that row is identical to the source's before image.
     own: Option<(RowDisplay, bool)>,
     /// Other rows that share a unique value with the new row.
-    clashes: Vec<RowDisplay>,
-    /// Whether one of `clashes` has the key of the new row.
+    duplicates: Vec<RowDisplay>,
+    /// Whether one of `duplicates` has the key of the new row.
     is_key_taken: bool,
-    /// The SQL condition that finds `clashes`; `None` if no unique value is known.
-    clash_condition: Option<String>,
+    /// The SQL condition that finds `duplicates`; `None` if no unique value is known.
+    duplicate_condition: Option<String>,
 }
 
 impl RowWriter<'_> {
@@ -124,17 +124,17 @@ impl RowWriter<'_> {
             return Ok(None);
         }
         let (before, after) = change.images();
-        let exactly = self.exactly(change)?;
-        let obstacles = self.find_obstacles(before, after, &exactly).await?;
-        let Some(kind) = self.kind(before.is_some(), &obstacles, attempt == Attempt::Duplicate) else {
+        let exactly = self.exact_condition(change)?;
+        let blocking = self.find_blocking_rows(before, after, &exactly).await?;
+        let Some(kind) = self.kind(before.is_some(), &blocking, attempt == Attempt::Duplicate) else {
             // The row is as expected. The affected-row count was 0 only because the server sees no difference between the old row
             // and the new one.
-            self.put_change(change, &obstacles).await?;
+            self.force_change(change, &blocking).await?;
             return Ok(None);
         };
-        let conflict = self.conflict(kind, change, &obstacles)?;
+        let conflict = self.conflict(kind, change, &blocking)?;
         if self.policy.on_conflict != OnConflict::TargetWins {
-            self.put_change(change, &obstacles).await?;
+            self.force_change(change, &blocking).await?;
         }
         Ok(Some(conflict))
     }
@@ -149,7 +149,7 @@ impl RowWriter<'_> {
         let keys = before.into_iter().chain([after]).map(|row| self.sql.key_condition(row));
         let keys: Vec<String> = keys.collect::<Result<_, _>>()?;
         let found = self
-            .select(&format!("({})", keys.join(" OR ")), &self.sql.exactly(after)?)
+            .select(&format!("({})", keys.join(" OR ")), &self.sql.exact_condition(after)?)
             .await?;
         Ok(matches!(found[..], [(_, true)]))
     }
@@ -211,7 +211,7 @@ impl RowWriter<'_> {
             ) => match error.server_code() {
                 Some(NOT_FOUND) => Attempt::WrongCount,
                 Some(DUPLICATE) => Attempt::Duplicate,
-                _ => return Err(error.about_table(self.sql.name())),
+                _ => return Err(error.with_table(self.sql.name())),
             },
         };
         self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
@@ -263,7 +263,7 @@ impl RowWriter<'_> {
             return Ok(change.before.is_some());
         }
         // If the insert fails, it has locked the row that it collided with. That row may have a different key, which leaves this
-        // key unlocked; `put_resolved` then detects any concurrent change.
+        // key unlocked; `write_resolved` then detects any concurrent change.
         if !self.try_insert(table, change.row()).await? {
             return Ok(false);
         }
@@ -274,27 +274,27 @@ impl RowWriter<'_> {
 
     /// Writes the winning row for a key that both sites changed concurrently. If another row has one of its unique values, the
     /// job must pause.
-    pub(crate) async fn put_resolved(
+    pub(crate) async fn write_resolved(
         &mut self,
         table: SchemaId,
         change: &KeyChange,
         resolved: ResolvedChange,
     ) -> Result<RowConflict, Error> {
         let condition = self.sql.key_condition(change.row())?;
-        let mut obstacles = Obstacles {
+        let mut blocking = BlockingRows {
             own: self.select(&condition, "TRUE").await?.pop(),
-            clashes: Vec::new(),
+            duplicates: Vec::new(),
             is_key_taken: false,
-            clash_condition: None,
+            duplicate_condition: None,
         };
         let (mut kind, mut resolution) = (ConflictKind::Concurrent, resolved.resolution);
-        let is_there = obstacles.own.is_some();
-        if resolution.outcome != OnConflict::Pause && !self.holds_one_of(&condition, is_there, &resolved.expected).await? {
+        let exists = blocking.own.is_some();
+        if resolution.outcome != OnConflict::Pause && !self.matches_any(&condition, exists, &resolved.expected).await? {
             // The row has values that the binlog does not explain, for example after a cascade, a TRUNCATE, or a write to a key
             // that is equal only by collation. Pause, because the other site cannot know about that change and could resolve the
             // conflict differently.
             (kind, resolution.outcome) = (
-                if is_there {
+                if exists {
                     ConflictKind::Different
                 } else {
                     ConflictKind::Missing
@@ -305,25 +305,25 @@ impl RowWriter<'_> {
         }
         if change.is_whole
             && !self
-                .holds_one_of(&condition, is_there, std::slice::from_ref(&resolved.winner))
+                .matches_any(&condition, exists, std::slice::from_ref(&resolved.winner))
                 .await?
-            && !self.replace(table, change.row(), is_there, resolved.winner.as_ref()).await?
+            && !self.replace(table, change.row(), exists, resolved.winner.as_ref()).await?
         {
             let winner = resolved.winner.as_ref();
-            obstacles = self.find_obstacles(None, winner, "TRUE").await?;
+            blocking = self.find_blocking_rows(None, winner, "TRUE").await?;
             (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
         }
         Ok(RowConflict {
             resolution,
-            ..self.conflict(kind, &change.to_change(table), &obstacles)?
+            ..self.conflict(kind, &change.to_change(table), &blocking)?
         })
     }
 
     /// Stores `winner` under the key of `row`, or deletes the row if `winner` is `None`. Returns false if another row has one
     /// of the winner's unique values.
-    async fn replace(&mut self, table: SchemaId, row: &Row, is_there: bool, winner: Option<&Row>) -> Result<bool, Error> {
+    async fn replace(&mut self, table: SchemaId, row: &Row, exists: bool, winner: Option<&Row>) -> Result<bool, Error> {
         if let Some(winner) = winner
-            && is_there
+            && exists
             && self.overwrite(table, row, winner).await?
         {
             return Ok(true);
@@ -336,15 +336,15 @@ impl RowWriter<'_> {
         }
     }
 
-    /// Whether the row that `condition` selects is identical to one of `rows`. `is_there` says whether such a row exists.
-    async fn holds_one_of(&mut self, condition: &str, is_there: bool, rows: &[Option<Row>]) -> Result<bool, Error> {
+    /// Whether the row that `condition` selects is identical to one of `rows`. `exists` says whether such a row exists.
+    async fn matches_any(&mut self, condition: &str, exists: bool, rows: &[Option<Row>]) -> Result<bool, Error> {
         let images: Vec<String> = rows
             .iter()
             .flatten()
-            .map(|row| self.sql.exactly(row))
+            .map(|row| self.sql.exact_condition(row))
             .collect::<Result<_, _>>()?;
-        if !is_there || images.is_empty() {
-            return Ok(!is_there && rows.contains(&None));
+        if !exists || images.is_empty() {
+            return Ok(!exists && rows.contains(&None));
         }
         let sql = format!(
             "SELECT 1 FROM {} WHERE {condition} AND ({})",
@@ -361,12 +361,12 @@ impl RowWriter<'_> {
     }
 
     /// Returns the condition that matches a row that is identical to the source's old row in all known columns.
-    fn exactly(&self, change: &Change) -> Result<String, Error> {
+    fn exact_condition(&self, change: &Change) -> Result<String, Error> {
         match change {
             Change::Insert { .. } => Ok("TRUE".into()),
-            Change::Update { before, .. } | Change::Delete { before, .. } => self.sql.exactly(before),
-            Change::Partial { before, .. } => self.sql.this_image(before, RowCheck::Image),
-            Change::Cascade(change) => self.exactly(change),
+            Change::Update { before, .. } | Change::Delete { before, .. } => self.sql.exact_condition(before),
+            Change::Partial { before, .. } => self.sql.image_condition(before, RowCheck::Image),
+            Change::Cascade(change) => self.exact_condition(change),
         }
     }
 
@@ -385,19 +385,24 @@ impl RowWriter<'_> {
     }
 
     /// Returns the kind of conflict; `None` if there is none.
-    fn kind(&self, has_before: bool, obstacles: &Obstacles, is_duplicate: bool) -> Option<ConflictKind> {
+    fn kind(&self, has_before: bool, blocking: &BlockingRows, is_duplicate: bool) -> Option<ConflictKind> {
         let is_compared = self.policy.check == RowCheck::Image;
-        match &obstacles.own {
+        match &blocking.own {
             None if has_before && (self.has_key() || !is_duplicate) => Some(ConflictKind::Missing),
             Some((_, false)) if is_compared => Some(ConflictKind::Different),
-            _ if is_duplicate || !obstacles.clashes.is_empty() => Some(ConflictKind::Duplicate),
+            _ if is_duplicate || !blocking.duplicates.is_empty() => Some(ConflictKind::Duplicate),
             // If the row matches the source's before image, only the affected-row count was off, and there is no conflict.
             Some((_, is_same)) => (!is_same).then_some(ConflictKind::Different),
             None => Some(ConflictKind::Duplicate),
         }
     }
 
-    async fn find_obstacles(&mut self, before: Option<&Row>, after: Option<&Row>, exactly: &str) -> Result<Obstacles, Error> {
+    async fn find_blocking_rows(
+        &mut self,
+        before: Option<&Row>,
+        after: Option<&Row>,
+        exactly: &str,
+    ) -> Result<BlockingRows, Error> {
         let own = match before {
             Some(before) if self.has_key() => {
                 let key = self.sql.key_condition(before)?;
@@ -405,11 +410,11 @@ impl RowWriter<'_> {
             }
             _ => None,
         };
-        let mut clash_condition = match after {
-            Some(after) => self.clash_condition(after).await?,
+        let mut duplicate_condition = match after {
+            Some(after) => self.duplicate_condition(after).await?,
             None => None,
         };
-        if let (Some(condition), Some(before)) = (&mut clash_condition, before)
+        if let (Some(condition), Some(before)) = (&mut duplicate_condition, before)
             && self.has_key()
         {
             *condition = format!("({condition}) AND NOT {}", self.sql.key_condition(before)?);
@@ -418,19 +423,19 @@ impl RowWriter<'_> {
             Some(after) => self.sql.key_condition(after)?,
             None => "FALSE".to_owned(),
         };
-        let clashes = match &clash_condition {
+        let duplicates = match &duplicate_condition {
             Some(condition) => self.select(condition, &same_key).await?,
             None => Vec::new(),
         };
-        Ok(Obstacles {
+        Ok(BlockingRows {
             own,
-            is_key_taken: clashes.iter().any(|(_, has_same_key)| *has_same_key),
-            clashes: clashes.into_iter().map(|(image, _)| image).collect(),
-            clash_condition,
+            is_key_taken: duplicates.iter().any(|(_, has_same_key)| *has_same_key),
+            duplicates: duplicates.into_iter().map(|(image, _)| image).collect(),
+            duplicate_condition,
         })
     }
 
-    fn conflict(&self, kind: ConflictKind, change: &Change, obstacles: &Obstacles) -> Result<RowConflict, Error> {
+    fn conflict(&self, kind: ConflictKind, change: &Change, blocking: &BlockingRows) -> Result<RowConflict, Error> {
         let (before, after) = change.images();
         let table = self.sql.table();
         let operation = match (before, after) {
@@ -439,14 +444,14 @@ impl RowWriter<'_> {
             (Some(_), Some(_)) => "update",
         };
         let row = before.or(after);
-        let own = obstacles
+        let own = blocking
             .own
             .iter()
             .filter(|_| matches!(kind, ConflictKind::Different | ConflictKind::Concurrent));
         let own = own.map(|(image, _)| image);
         // The source cannot win if the row is missing and the change has only some of its columns.
         let is_stuck = self.policy.on_conflict == OnConflict::SourceWins
-            && obstacles.own.is_none()
+            && blocking.own.is_none()
             && matches!(change.plain(), Change::Partial { after: Some(_), .. });
         Ok(RowConflict {
             kind,
@@ -458,8 +463,8 @@ impl RowWriter<'_> {
                 before: before.map(|row| display(table, row)),
                 after: after.map(|row| display(table, row)),
             },
-            is_unique_clash: kind == ConflictKind::Duplicate && (before.is_some() || !obstacles.is_key_taken),
-            found: own.chain(&obstacles.clashes).cloned().collect(),
+            is_unique_violation: kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken),
+            found: own.chain(&blocking.duplicates).cloned().collect(),
             resolution: Resolution {
                 outcome: if is_stuck {
                     OnConflict::Pause
@@ -472,58 +477,58 @@ impl RowWriter<'_> {
     }
 
     /// Replaces all conflicting rows with the source's row.
-    async fn put_change(&mut self, change: &Change, obstacles: &Obstacles) -> Result<(), Error> {
+    async fn force_change(&mut self, change: &Change, blocking: &BlockingRows) -> Result<(), Error> {
         let (before, after) = change.images();
         let is_whole = !matches!(change.plain(), Change::Partial { after: Some(_), .. });
         // Update an existing row in place, so that the storage engine performs the same cascade as on the source. Deleting and
         // reinserting the row would cascade differently.
-        let is_cascading = matches!(change, Change::Cascade(_)) && obstacles.own.is_some();
+        let is_cascading = matches!(change, Change::Cascade(_)) && blocking.own.is_some();
         if is_whole && !is_cascading {
-            return self.put(change.table(), before, after, obstacles).await;
+            return self.force_row(change.table(), before, after, blocking).await;
         }
-        if obstacles.own.is_none() {
+        if blocking.own.is_none() {
             // A row cannot be recreated from only some of its columns, so the job pauses.
             return Ok(());
         }
-        self.delete_clashes(obstacles).await?;
+        self.delete_duplicates(blocking).await?;
         // An unexpected affected-row count is accepted, because the row may already hold the new values.
         match self.write(change.clone()).await? {
             Attempt::Applied | Attempt::WrongCount => Ok(()),
-            Attempt::Duplicate | Attempt::WrongZone => Err(self.cannot_put()),
+            Attempt::Duplicate | Attempt::WrongZone => Err(self.overwrite_failed()),
         }
     }
 
-    async fn delete_clashes(&mut self, obstacles: &Obstacles) -> Result<(), Error> {
-        if let Some(condition) = &obstacles.clash_condition {
+    async fn delete_duplicates(&mut self, blocking: &BlockingRows) -> Result<(), Error> {
+        if let Some(condition) = &blocking.duplicate_condition {
             let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
             self.apply.session().execute(sql).await?;
         }
         Ok(())
     }
 
-    async fn put(
+    async fn force_row(
         &mut self,
         table: SchemaId,
         before: Option<&Row>,
         after: Option<&Row>,
-        obstacles: &Obstacles,
+        blocking: &BlockingRows,
     ) -> Result<(), Error> {
         // In a keyless table, the clashing rows may include the old row itself. They are therefore deleted only after the old row
         // has been deleted.
         if self.has_key() {
-            self.delete_clashes(obstacles).await?;
+            self.delete_duplicates(blocking).await?;
         }
-        if let (Some(before), Some(after), Some(_)) = (before, after, &obstacles.own)
+        if let (Some(before), Some(after), Some(_)) = (before, after, &blocking.own)
             && self.overwrite(table, before, after).await?
         {
             return Ok(());
         }
-        if let Some(before) = before.filter(|_| obstacles.own.is_some() || !self.has_key()).cloned() {
+        if let Some(before) = before.filter(|_| blocking.own.is_some() || !self.has_key()).cloned() {
             self.write(Change::Delete { table, before }).await?;
         }
         let Some(after) = after.cloned() else { return Ok(()) };
         if !self.has_key() {
-            self.delete_clashes(obstacles).await?;
+            self.delete_duplicates(blocking).await?;
         }
         match self
             .write(Change::Insert {
@@ -533,7 +538,7 @@ impl RowWriter<'_> {
             .await?
         {
             Attempt::Applied => Ok(()),
-            Attempt::WrongCount | Attempt::WrongZone => Err(self.cannot_put()),
+            Attempt::WrongCount | Attempt::WrongZone => Err(self.overwrite_failed()),
             // The duplicate is in a functional unique key, which the clash condition cannot search.
             Attempt::Duplicate => {
                 for insert in self.sql.insert([&after].into_iter(), self.apply.limits())? {
@@ -547,7 +552,7 @@ impl RowWriter<'_> {
         }
     }
 
-    fn cannot_put(&self) -> Error {
+    fn overwrite_failed(&self) -> Error {
         self.control.unexpected(
             format!(
                 "a row of {} that conflicts on a unique key over expressions",
@@ -570,7 +575,7 @@ impl RowWriter<'_> {
         // Read strings without conversion, because row images hold the stored bytes.
         session.execute("SET SESSION character_set_results = NULL").await?;
         let found = session
-            .within(INSPECTION_TIME_MAX, "the search for the conflicting row", async |conn| {
+            .with_timeout(INSPECTION_TIMEOUT, "the search for the conflicting row", async |conn| {
                 conn.exec::<mysql_async::Row, _, _>(sql, ()).await
             })
             .await?;
@@ -588,7 +593,7 @@ impl RowWriter<'_> {
     }
 
     /// Returns the condition for rows that have one of the new row's unique values. Functional keys are ignored.
-    async fn clash_condition(&mut self, after: &Row) -> Result<Option<String>, Error> {
+    async fn duplicate_condition(&mut self, after: &Row) -> Result<Option<String>, Error> {
         let schema = &self.sql.table().schema;
         let sql = format!(
             "SELECT index_name, column_name, sub_part FROM information_schema.statistics WHERE table_schema = {} AND table_name = {} \

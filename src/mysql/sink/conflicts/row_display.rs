@@ -83,7 +83,7 @@ fn value(column: &Column, raw: &[u8]) -> Json {
         Value::Double(value) => value.into(),
         Value::Enum(number) => label(column, number).into(),
         Value::Text(bytes) => text(column, bytes).into(),
-        Value::Json(text) => cut(&text).into(),
+        Value::Json(text) => truncate(&text).into(),
         Value::Bytes(bytes) => hex(&bytes).into(),
         Value::Set(_) | Value::Decimal(_) | Value::Date(_) | Value::Time(_) | Value::DateTime(_) | Value::Timestamp { .. } => {
             let mut sql = String::new();
@@ -111,12 +111,12 @@ fn label(column: &Column, number: u16) -> String {
 fn text(column: &Column, bytes: &[u8]) -> String {
     let charset = column.charset.as_deref().unwrap_or("binary");
     match std::str::from_utf8(bytes) {
-        Ok(text) if UTF8.contains(&charset) || (charset == "latin1" && text.is_ascii()) => cut(text),
+        Ok(text) if UTF8.contains(&charset) || (charset == "latin1" && text.is_ascii()) => truncate(text),
         _ => format!("_{charset} {}", hex(bytes)),
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     match text.char_indices().nth(VALUE_CHARS_MAX) {
         None => text.to_owned(),
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
@@ -145,13 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_its_columns_in_order() {
+    fn row_keeps_column_order() {
         let image = display(&GroupTable::new(table_with_key()), &row(7, -1));
         assert_eq!(image.0, [("id".to_owned(), 7.into()), ("v".to_owned(), (-1).into())]);
     }
 
     #[test]
-    fn binary_is_hex_and_text_is_text_where_it_can_be() {
+    fn binary_is_hex_and_utf8_is_text() {
         let char_kind = ColumnKind::VarChar { bytes_max: 40 };
         let shown = |charset: &str, bytes: &[u8]| text(&column(char_kind.clone(), Some(charset)), bytes);
         assert_eq!(shown("utf8mb4", "größe".as_bytes()), "größe");
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_cut_and_says_its_length() {
-        assert!(cut(&"é".repeat(500)).ends_with("é… (1000 bytes)"));
+    fn long_value_is_truncated_with_length() {
+        assert!(truncate(&"é".repeat(500)).ends_with("é… (1000 bytes)"));
         assert!(hex(&[0; 5000]).ends_with("00… (5000 bytes)"));
         assert!(hex(&[0; 5000]).len() < 300);
     }
 
     #[test]
-    fn a_float_is_its_shortest_text_and_an_enum_its_label() {
+    fn formats_floats_and_enum_labels() {
         assert_eq!(
             value(&column(ColumnKind::Float, None), &0.1f32.to_le_bytes()).to_string(),
             "0.1"

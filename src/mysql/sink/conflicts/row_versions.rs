@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::core::apply::concurrent::RowVersion;
 use crate::core::row::change::{Key, Row};
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;
@@ -17,13 +17,13 @@ use crate::store::spill_map::SpillMap;
 pub(crate) struct RowVersions {
     folder: SpillFolder,
     /// The two generations, newest first. Each is paired with the set of transactions whose rows it stores.
-    generations: [(SpillMap, GtidSet); 2],
+    generations: [(SpillMap, TransactionSet); 2],
 }
 
 impl RowVersions {
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
-            generations: [(); 2].map(|()| (SpillMap::new(folder.clone()), GtidSet::default())),
+            generations: [(); 2].map(|()| (SpillMap::new(folder.clone()), TransactionSet::default())),
             folder,
         }
     }
@@ -43,9 +43,9 @@ impl RowVersions {
     }
 
     /// Discards the older generation if the other site has acknowledged all of its transactions.
-    pub(crate) fn forget(&mut self, acknowledged: &GtidSet) {
+    pub(crate) fn forget(&mut self, acknowledged: &TransactionSet) {
         if self.generations[1].1.is_subset_of(acknowledged) {
-            self.generations[1] = (SpillMap::new(self.folder.clone()), GtidSet::default());
+            self.generations[1] = (SpillMap::new(self.folder.clone()), TransactionSet::default());
             self.generations.swap(0, 1);
         }
     }
@@ -81,7 +81,7 @@ fn encode(
 fn decode(mut bytes: Bytes) -> RowVersion {
     let (commit_us, is_whole, gtid_bytes) = (bytes.get_u64(), bytes.get_u8() == 1, bytes.get_u32() as usize);
     RowVersion {
-        gtid: Gtid::parse(&String::from_utf8_lossy(&bytes.split_to(gtid_bytes))).expect("`encode` wrote it"),
+        gtid: TransactionId::parse(&String::from_utf8_lossy(&bytes.split_to(gtid_bytes))).expect("`encode` wrote it"),
         commit_us,
         is_whole,
         row: (!bytes.is_empty()).then_some(Row(bytes)),

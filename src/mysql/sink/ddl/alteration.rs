@@ -69,7 +69,7 @@ pub(super) async fn plan(
         at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && others.is_empty();
     let is_derived = matches!(step, DdlStep::Execute { rows, .. } if !rows.needs_copy(before, has_all_rows));
     let removes_rows =
-        rewrite::column_changes(&at.ddl.statement, at.ddl.session.reading()).is_some_and(|changes| changes.removes_rows);
+        rewrite::column_changes(&at.ddl.statement, at.ddl.session.parse_mode()).is_some_and(|changes| changes.removes_rows);
     if removes_rows && at.mode == DdlMode::Apply && !before.is_archive() {
         at.require_sole_writer(session, before).await?;
     }
@@ -87,9 +87,9 @@ pub(super) async fn plan(
             copy: None,
         });
     }
-    let mut change = SourceChange::of(session, at, step, before, is_derived).await?;
+    let mut change = SourceChange::new(session, at, step, before, is_derived).await?;
     if matches!(step, DdlStep::Swap { .. }) && change.doubt.is_none() && at.mode == DdlMode::Apply {
-        change.doubt = row_count_doubt(session, at, before, has_all_rows).await?;
+        change.doubt = row_count_mismatch(session, at, before, has_all_rows).await?;
     }
     let unchanged = |table| Alteration {
         table: Some(table),
@@ -138,7 +138,7 @@ pub(super) async fn plan(
 
 /// Compares the row count of the ghost table with that of the target table. If they differ, returns the reason for copying the
 /// table again. The comparison is skipped unless the target is known to hold exactly the source's rows.
-async fn row_count_doubt(
+async fn row_count_mismatch(
     session: &mut Session,
     at: &DdlContext,
     table: &TableSchema,
@@ -151,7 +151,7 @@ async fn row_count_doubt(
         return Ok(None);
     };
     let sql = format!("SELECT COUNT(*) FROM {}", quote::table(table.target_name()));
-    let counting = session.within(ddl_session::STATEMENT_LIMIT, "a count of rows", async |conn| {
+    let counting = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a count of rows", async |conn| {
         conn.query_first::<u64, _>(sql).await
     });
     let found = counting.await?.unwrap_or_default();
@@ -167,7 +167,7 @@ pub(super) async fn may_copy_instead(
     error: &Error,
 ) -> Result<bool, Error> {
     let DdlStep::Swap { table, .. } = step else { return Ok(false) };
-    if error.disposition() != Disposition::Fatal || error.is_missing_right() {
+    if error.disposition() != Disposition::Fatal || error.is_missing_privilege() {
         return Ok(false);
     }
     ddl_session::prepare(session).await?;
@@ -209,11 +209,11 @@ async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) 
     {
         return Ok(false);
     }
-    let there = table.on_target();
-    let found = inspect::known_columns(session, std::slice::from_ref(&there.name))
+    let present = table.on_target();
+    let found = inspect::known_columns(session, std::slice::from_ref(&present.name))
         .await?
-        .remove(&there.name);
-    Ok(!found.is_some_and(|found| fit::is_wider(&there.columns, &found)))
+        .remove(&present.name);
+    Ok(!found.is_some_and(|found| fit::is_wider(&present.columns, &found)))
 }
 
 /// What a statement does to the source's table.
@@ -225,7 +225,7 @@ struct SourceChange {
 }
 
 impl SourceChange {
-    async fn of(
+    async fn new(
         session: &mut Session,
         at: &DdlContext,
         step: &DdlStep,
@@ -239,7 +239,7 @@ impl SourceChange {
                 .ghost(ghost)
                 .ok_or_else(|| at.refused("the ghost table is unknown", "a ghost table that the job has tracked"))?;
             let after = reshape::renamed(&ghost.definition, &before.name);
-            let doubt = online_change::doubt(ghost, &before.with_plain_columns(), &after);
+            let doubt = online_change::mismatch_reason(ghost, &before.with_plain_columns(), &after);
             (
                 after,
                 ColumnChanges {
@@ -249,7 +249,7 @@ impl SourceChange {
                 doubt,
             )
         } else {
-            let columns = rewrite::column_changes(&at.ddl.statement, at.ddl.session.reading());
+            let columns = rewrite::column_changes(&at.ddl.statement, at.ddl.session.parse_mode());
             let columns = columns.ok_or_else(|| {
                 at.refused(
                     "a column name in the statement cannot be \
@@ -257,7 +257,7 @@ impl SourceChange {
                     "names that this peer can parse",
                 )
             })?;
-            let mut shadows = Shadows::hold(session, &at.meta).await?;
+            let mut shadows = Shadows::acquire(session, &at.meta).await?;
             let after = shadows.after(before, &at.ddl).await?;
             shadows.release().await?;
             (
@@ -281,7 +281,7 @@ impl SourceChange {
             }
         );
         if is_numbered || before.key.is_none() || before.key_names() != self.after.key_names() {
-            return Err(at.endangers_archive(before, "the keys of the rows change"));
+            return Err(at.archive_at_risk(before, "the keys of the rows change"));
         }
         let is_reused = |name: &&String| self.after.columns.iter().any(|column| is_same(&column.name, name));
         match self
@@ -291,7 +291,7 @@ impl SourceChange {
             .find(is_reused)
             .filter(|_| matches!(step, DdlStep::Swap { .. }))
         {
-            Some(name) => Err(at.endangers_archive(
+            Some(name) => Err(at.archive_at_risk(
                 before,
                 &format!("the binary log does not show where the values of `{name}` come from"),
             )),
@@ -386,9 +386,9 @@ async fn generated_alter(
         difference::clauses(&old.create_sql, &new.create_sql, columns).map_err(|reason| at.refused(&reason, EXPECTED))?;
     let Some(clauses) = clauses else { return Ok(None) };
     let text = format!("ALTER TABLE {} {clauses}", quote::table(&old.name));
-    let mut shadows = Shadows::hold(session, &at.meta).await?;
-    let is_right = shadows.make_of(old, &text, new, &run_as).await;
-    shadows.give_up(&old.name).await?;
+    let mut shadows = Shadows::acquire(session, &at.meta).await?;
+    let is_right = shadows.produces(old, &text, new, &run_as).await;
+    shadows.abort(&old.name).await?;
     if !is_right? {
         return Err(at.refused(&format!("`{text}` produces a different definition"), EXPECTED));
     }

@@ -6,9 +6,9 @@ use crate::core::fault::Fault;
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::Chosen;
+use crate::core::scope::selection::SelectedTable;
 use crate::core::scope::table_map::with_map;
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::wanted::TableSelector;
 use crate::core::stream::schema_change::{Ddl, DdlSession};
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::mapping::staging_name;
@@ -35,7 +35,7 @@ pub(super) struct DdlContext {
     pub meta: Meta,
     pub job: JobId,
     pub protected: ProtectedSchemas,
-    pub wanted: Wanted,
+    pub wanted: TableSelector,
     /// The schema change, with its statement rewritten to be self-contained (`core::ddl::rewrite`).
     pub ddl: Ddl,
     pub mode: DdlMode,
@@ -62,7 +62,7 @@ impl DdlContext {
         self.outcome.table(name).ok_or_else(|| self.unknown(name))
     }
 
-    pub(super) fn chosen(&self, name: &TableName) -> Result<Chosen, Error> {
+    pub(super) fn chosen(&self, name: &TableName) -> Result<SelectedTable, Error> {
         self.wanted.choice(name).ok_or_else(|| self.unknown(name))
     }
 
@@ -85,9 +85,9 @@ impl DdlContext {
         // In two-way replication, a filtered table counts as shared, because the target's own site writes the rows outside the
         // filter.
         if self.has_loop_guard && (other.is_some() || table.map.as_ref().is_some_and(|map| map.filter.is_some())) {
-            return Err(shared::whole_table_of_two_sites(&self.ddl, table));
+            return Err(shared::two_way_table_error(&self.ddl, table));
         }
-        other.map_or(Ok(()), |other| Err(shared::whole_table(&self.ddl, table, &other)))
+        other.map_or(Ok(()), |other| Err(shared::shared_table_error(&self.ddl, table, &other)))
     }
 
     /// Whether the source's statements can run on the target table. They can if the table name, the columns and the foreign keys
@@ -99,7 +99,7 @@ impl DdlContext {
     }
 
     /// Returns the source's statement with the target's names; `None` if it adds a foreign key that the target cannot have.
-    pub(super) fn source_statement(&self, chosen: &Chosen) -> Option<TargetStatement> {
+    pub(super) fn source_statement(&self, chosen: &SelectedTable) -> Option<TargetStatement> {
         let (mut parents, mut is_changed) = (Vec::new(), chosen.to != chosen.name);
         let text = rewrite::relocated(&self.ddl.statement, &self.ddl.session, &mut |name, role| {
             let known = self.outcome.table(&name);
@@ -153,7 +153,7 @@ impl DdlContext {
     pub(super) async fn read_back(
         &self,
         session: &mut Session,
-        chosen: &Chosen,
+        chosen: &SelectedTable,
         statement: &TargetStatement,
     ) -> Result<TableSchema, Error> {
         let found = inspect::tables(session, std::slice::from_ref(&chosen.to))
@@ -229,7 +229,7 @@ impl DdlContext {
     }
 
     /// Returns the error raised when the source replaces the contents of a table whose deleted rows are kept on the target.
-    pub(super) fn endangers_archive(&self, table: &TableSchema, reason: &str) -> Error {
+    pub(super) fn archive_at_risk(&self, table: &TableSchema, reason: &str) -> Error {
         let target = table.target_name();
         Error::NotReplicable {
             gtid: self.ddl.gtid.to_string(),

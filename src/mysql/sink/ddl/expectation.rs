@@ -56,8 +56,8 @@ pub(super) async fn predict(
     statement: &TargetStatement,
     attempt: &Attempt,
 ) -> Result<DdlExpectation, Error> {
-    let there = before.on_target();
-    let now = definition(session, &there.name).await?;
+    let present = before.on_target();
+    let now = definition(session, &present.name).await?;
     let hash_now = hash(&now);
     let lines = match needs_effect(attempt, &hash_now) {
         true => before_and_after(session, at, before, after).await?,
@@ -66,15 +66,15 @@ pub(super) async fn predict(
     let shows = |(old, new): &(String, String)| difference::shows_effect(old, new, &now);
     let verdict = verdict(attempt, &hash_now, lines.as_ref().is_some_and(shows));
     let after = match (verdict, attempt) {
-        (TakeoverDecision::Unclear, _) => return Err(unclear(&at.ddl, &there.name, &now, lines.map(|(_, after)| after))),
+        (TakeoverDecision::Unclear, _) => return Err(unclear(&at.ddl, &present.name, &now, lines.map(|(_, after)| after))),
         (_, Attempt::Begun { after, .. }) => after.clone(),
         (TakeoverDecision::Done, _) => None,
         (TakeoverDecision::Run, _) => {
-            let there = TableSchema {
+            let present = TableSchema {
                 create_sql: now,
-                ..there.into_owned()
+                ..present.into_owned()
             };
-            expected(session, &at.meta, &there, &statement.text, &statement.session).await?
+            expected(session, &at.meta, &present, &statement.text, &statement.session).await?
         }
     };
     Ok(DdlExpectation {
@@ -93,7 +93,7 @@ pub(super) async fn predict_exchange(
     attempt: &Attempt,
 ) -> Result<DdlExpectation, Error> {
     let sql = format!("CHECKSUM TABLE {}", quote::table(with));
-    let reading = session.within(ddl_session::STATEMENT_LIMIT, "the checksum of a table", async |conn| {
+    let reading = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "the checksum of a table", async |conn| {
         conn.query_first::<(String, Option<u64>), _>(sql).await
     });
     let before = reading
@@ -140,17 +140,17 @@ fn hash(definition: &str) -> String {
 async fn expected(
     session: &mut Session,
     meta: &Meta,
-    there: &TableSchema,
+    present: &TableSchema,
     text: &[u8],
     source: &DdlSession,
 ) -> Result<Option<String>, Error> {
     let trying = async {
-        let mut shadows = Shadows::hold(session, meta).await?;
-        let found = shadows.outcome(there, text, source).await;
-        shadows.give_up(&there.name).await?;
+        let mut shadows = Shadows::acquire(session, meta).await?;
+        let found = shadows.outcome(present, text, source).await;
+        shadows.abort(&present.name).await?;
         found
     };
-    let found = possible(trying.await)?.flatten();
+    let found = ignore_refusal(trying.await)?.flatten();
     Ok(found.map(|definition| hash(&without_counter(&definition))))
 }
 
@@ -163,7 +163,7 @@ async fn before_and_after(
     after: Option<&TableSchema>,
 ) -> Result<Option<(String, String)>, Error> {
     let trying = async {
-        let mut shadows = Shadows::hold(session, &at.meta).await?;
+        let mut shadows = Shadows::acquire(session, &at.meta).await?;
         let before = source.on_target();
         let found = async {
             let old = shadows.printed(&before).await?;
@@ -178,14 +178,14 @@ async fn before_and_after(
             Ok((old, new))
         };
         let found = found.await;
-        shadows.give_up(&before.name).await?;
+        shadows.abort(&before.name).await?;
         found
     };
-    possible(trying.await)
+    ignore_refusal(trying.await)
 }
 
 /// Converts a server refusal or a parse failure into `None`. A broken connection is still returned as an error.
-pub(super) fn possible<T>(found: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn ignore_refusal<T>(found: Result<T, Error>) -> Result<Option<T>, Error> {
     match found {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.disposition() == Disposition::Fatal => Ok(None),

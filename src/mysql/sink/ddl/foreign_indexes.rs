@@ -11,7 +11,7 @@ use tracing::info;
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::definition::{PlainIndex, plain_indexes};
 use crate::core::table::foreign_index::superseded;
-use crate::core::table::foreign_index::{dispensable, made_for_keys, remade, renamed};
+use crate::core::table::foreign_index::{likely_implicit, recreate_clause, redundant, renamed};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -39,13 +39,15 @@ pub(super) async fn alter_as(
     source: &DdlSession,
 ) -> Result<(), Error> {
     match ddl_session::run_as(session, text, source).await {
-        Err(error) if make_way(session, table, implicit, &error).await? => ddl_session::run_as(session, text, source).await,
+        Err(error) if fix_implicit_index(session, table, implicit, &error).await? => {
+            ddl_session::run_as(session, text, source).await
+        }
         outcome => outcome,
     }
 }
 
 /// Corrects the implicit index that caused the error, and returns true. Returns false if the error had another cause.
-async fn make_way(session: &mut Session, table: &TableName, implicit: &[String], error: &Error) -> Result<bool, Error> {
+async fn fix_implicit_index(session: &mut Session, table: &TableName, implicit: &[String], error: &Error) -> Result<bool, Error> {
     let Error::Server { code, message, .. } = error else {
         return Ok(false);
     };
@@ -57,7 +59,7 @@ async fn make_way(session: &mut Session, table: &TableName, implicit: &[String],
     }
     let definition = definition(session, table).await?;
     let change = if *code == DUPLICATE_NAME {
-        let found = made_for_keys(&definition, implicit)
+        let found = likely_implicit(&definition, implicit)
             .into_iter()
             .find(|index| index.name.eq_ignore_ascii_case(name));
         found.map(|index| {
@@ -69,7 +71,7 @@ async fn make_way(session: &mut Session, table: &TableName, implicit: &[String],
             )
         })
     } else {
-        remade(&definition, implicit, name).map(|index| format!("ADD {index}"))
+        recreate_clause(&definition, implicit, name).map(|index| format!("ADD {index}"))
     };
     let Some(change) = change else { return Ok(false) };
     info!(%table, %change, "changing a foreign key index to match the source");
@@ -77,37 +79,37 @@ async fn make_way(session: &mut Session, table: &TableName, implicit: &[String],
     Ok(true)
 }
 
-/// Drops or renames the target's implicit indexes to match what a statement did to them on the source. `there` lists the source
+/// Drops or renames the target's implicit indexes to match what a statement did to them on the source. `present` lists the source
 /// table's current indexes, or is `None` if the source did not report them.
-pub(crate) async fn follow(
+pub(crate) async fn sync_indexes(
     session: &mut Session,
     table: &TableName,
     implicit: &[String],
-    there: Option<&[String]>,
+    present: Option<&[String]>,
 ) -> Result<(), Error> {
-    let is_there = |name: &str| there.is_none_or(|there| there.iter().any(|other| other.eq_ignore_ascii_case(name)));
+    let exists = |name: &str| present.is_none_or(|present| present.iter().any(|other| other.eq_ignore_ascii_case(name)));
     // An index with an explicit name was created by a user. If it is gone on the source, a later statement in the stream will
     // drop it.
-    let is_gone = |definition: &str, name: &str| !is_there(name) && remade(definition, implicit, name).is_some();
+    let is_gone = |definition: &str, name: &str| !exists(name) && recreate_clause(definition, implicit, name).is_some();
     // Drop one index at a time. If either of two indexes can support a foreign key, only one of the two may be dropped.
     loop {
         let definition = definition(session, table).await?;
-        if let Some((old, new)) = there.and_then(|there| renamed(&definition, implicit, there)) {
+        if let Some((old, new)) = present.and_then(|present| renamed(&definition, implicit, present)) {
             info!(%table, index = %old, %new, "renaming a foreign key index to match the source");
             // As on the source, the index moves to the end of the list.
-            let index = remade(&definition, &[], &new).unwrap_or_default();
+            let index = recreate_clause(&definition, &[], &new).unwrap_or_default();
             let change = format!("DROP KEY {}, ADD {index}", quote::identifier(&old));
             alter(session, table, &change).await?;
             continue;
         }
-        if let Some((old, successor)) = there.and_then(|there| superseded(&definition, implicit, there)) {
+        if let Some((old, successor)) = present.and_then(|present| superseded(&definition, implicit, present)) {
             info!(%table, index = %old, "replacing a foreign key index with a new index of the same name, to match the source");
             let (old, successor) = (quote::identifier(&old), quote::identifier(&successor));
             alter(session, table, &format!("DROP KEY {old}")).await?;
             alter(session, table, &format!("RENAME KEY {successor} TO {old}")).await?;
             continue;
         }
-        let mut gone = dispensable(&definition, implicit).into_iter();
+        let mut gone = redundant(&definition, implicit).into_iter();
         let Some(index) = gone.find(|index| index.name.starts_with(ASIDE) || is_gone(&definition, &index.name)) else {
             return Ok(());
         };

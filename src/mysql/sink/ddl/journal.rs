@@ -9,13 +9,13 @@ use crate::core::ddl::takeover::Attempt;
 use crate::core::ids::{JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 use crate::mysql::source::tables::table_exists;
 
 /// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by the job's
@@ -39,7 +39,7 @@ pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> 
     let sql = format!(
         "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} WHERE {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
         meta.table("ddl_journal"),
-        of_job(job)
+        job_condition(job)
     );
     let row: Option<(u64, String, String, String, String)> = session.first(sql).await?;
     Ok(row.map(|(seq, gtid, statement, before, after)| Intent {
@@ -79,7 +79,7 @@ pub(super) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, a
         format!(
             "DELETE FROM {} WHERE {} AND state = 'intent'",
             meta.table("ddl_journal"),
-            of_job(job)
+            job_condition(job)
         ),
         format!(
             "INSERT INTO {} (job, incarnation, commit_seq, gtid, statement, state, before_hash, after_hash) \
@@ -99,14 +99,14 @@ pub(super) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
     format!(
         "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND commit_seq = {seq} AND state = 'intent'",
         meta.table("ddl_journal"),
-        of_job(job)
+        job_condition(job)
     )
 }
 
 /// Returns the statements that mark the intent of commit `seq` as done and delete the job's older entries. They run in the
 /// transaction that stores the new definitions.
-pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
-    let (table, of_job) = (meta.table("ddl_journal"), of_job(job));
+pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &TransactionId) -> [String; 2] {
+    let (table, of_job) = (meta.table("ddl_journal"), job_condition(job));
     [
         format!("DELETE FROM {table} WHERE {of_job} AND commit_seq < {seq}"),
         format!(
@@ -125,7 +125,7 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    pub(crate) fn of(meta: &Meta, job: &JobId) -> Self {
+    pub(crate) fn new(meta: &Meta, job: &JobId) -> Self {
         let hash = hex256(job.to_string().as_bytes());
         let name = |state: &str| format!("ddl_{state}_{}", &hash[..24]);
         Self {
@@ -135,7 +135,7 @@ impl Marker {
         }
     }
 
-    pub(super) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
+    pub(super) async fn create(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
             "CREATE TABLE {} (id INT PRIMARY KEY) ENGINE=InnoDB",
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_attempt_comes_back_from_its_row() {
+    fn attempts_round_trip() {
         let before = || "b".to_owned();
         let begun = |after: Option<&str>| Attempt::Begun {
             before: before(),

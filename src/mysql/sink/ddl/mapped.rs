@@ -131,8 +131,8 @@ pub(super) fn column_outcomes(
     after: &TableSchema,
     changes: &ColumnChanges,
 ) -> Result<Vec<ColumnOutcome>, Error> {
-    let old_columns = carried(before);
-    carried(after)
+    let old_columns = replicated_columns(before);
+    replicated_columns(after)
         .into_iter()
         .map(|(source, name)| {
             let Some(old) = source_before(&source, before, changes) else {
@@ -155,7 +155,7 @@ pub(super) fn column_outcomes(
 }
 
 /// Returns the source and target names of the replicated columns, in the target's order.
-fn carried(table: &TableSchema) -> Vec<(String, String)> {
+fn replicated_columns(table: &TableSchema) -> Vec<(String, String)> {
     match table.map.as_ref().filter(|map| !map.columns.is_empty()) {
         None => table
             .columns

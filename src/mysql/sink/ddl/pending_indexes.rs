@@ -10,26 +10,26 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::core::copy::late_index::late;
+use crate::core::copy::late_index::deferred_indexes;
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::definition::plain_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::flow::join::joined;
+use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::tables::create::of_table;
+use crate::mysql::sink::tables::create::table_condition;
 use crate::mysql::sink::tables::ddl_session;
 
 /// Pause before retrying after a lock wait timeout. Each attempt waits up to a minute for another session's lock on the table.
-const LOCK_PAUSE: Duration = Duration::from_secs(10);
+const LOCK_DELAY: Duration = Duration::from_secs(10);
 /// Error codes for an ALTER that cannot run online. 1799 means that concurrent changes exceeded
 /// `innodb_online_alter_log_max_size`. 1845 and 1846 mean that the operation is not supported online.
-const NOT_BESIDE_CHANGES: [u16; 3] = [1799, 1845, 1846];
+const ONLINE_DDL_ERRORS: [u16; 3] = [1799, 1845, 1846];
 
 /// An ALTER TABLE that is running, or has ended.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl IndexBuild {
     /// Waits until the build has ended. Cancel-safe.
     pub(crate) async fn ended(&mut self) {
         if self.outcome.is_none() {
-            self.outcome = Some(joined((&mut self.task).await));
+            self.outcome = Some(unwrap_join((&mut self.task).await));
         }
     }
 
@@ -69,7 +69,7 @@ impl IndexBuild {
         self.ended().await;
         committer.owner().forget(self.conn_id).await?;
         match self.outcome {
-            Some(Err(error)) if !self.is_exclusive && is_refused_beside_changes(&error) => {
+            Some(Err(error)) if !self.is_exclusive && needs_exclusive_lock(&error) => {
                 warn!(table = %self.table, %error, "the indexes cannot be built online, so the job will suspend its writes to \
                     build them");
                 return Ok(None);
@@ -173,7 +173,7 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Commi
     let lacking = committer.committed().get().copy.iter().filter(is_lacking);
     for row in lacking.cloned().collect::<Vec<_>>() {
         let table = committer.committed().on_target(&row.table)?;
-        let drops: Vec<String> = late(&table, row.rows_estimate)
+        let drops: Vec<String> = deferred_indexes(&table, row.rows_estimate)
             .iter()
             .map(|index| format!("DROP KEY {}", quote::identifier(&index.name)))
             .collect();
@@ -194,10 +194,10 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Commi
 async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> Result<(), Error> {
     let sql = format!(
         "SELECT DISTINCT index_name FROM information_schema.statistics WHERE {}",
-        of_table(&table.name.schema, &table.name.table)
+        table_condition(&table.name.schema, &table.name.table)
     );
-    let there: Vec<String> = session.rows(sql).await?;
-    let is_missing = |name: &str| !there.iter().any(|there| there.to_lowercase() == name.to_lowercase());
+    let present: Vec<String> = session.rows(sql).await?;
+    let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
     let missing = plain_indexes(&table.create_sql)
         .into_iter()
         .filter(|index| is_missing(&index.name));
@@ -210,19 +210,19 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
                 return Err(explained(error, &table.name, sql));
             }
             warn!(table = %table.name, %error, "the index build is waiting for another session's lock on the table");
-            tokio::time::sleep(LOCK_PAUSE).await;
+            tokio::time::sleep(LOCK_DELAY).await;
         }
     }
     session.close().await;
     Ok(())
 }
 
-fn is_refused_beside_changes(error: &Error) -> bool {
-    error.server_code().is_some_and(|code| NOT_BESIDE_CHANGES.contains(&code))
+fn needs_exclusive_lock(error: &Error) -> bool {
+    error.server_code().is_some_and(|code| ONLINE_DDL_ERRORS.contains(&code))
 }
 
 fn explained(error: Error, table: &TableName, sql: String) -> Error {
-    if error.disposition() != Disposition::Fatal || is_refused_beside_changes(&error) {
+    if error.disposition() != Disposition::Fatal || needs_exclusive_lock(&error) {
         return error;
     }
     Error::Unsuitable {

@@ -13,7 +13,7 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::wanted::Wanted;
+use crate::core::scope::wanted::TableSelector;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::progress_edit::ListEdit;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep, RowEffect};
@@ -60,7 +60,7 @@ impl DdlRun {
     pub(crate) async fn begin(
         ddl: &Ddl,
         request: DdlRequest,
-        wanted: Wanted,
+        wanted: TableSelector,
         protected: ProtectedSchemas,
         committer: &mut Committer,
     ) -> Result<Self, Error> {
@@ -96,7 +96,7 @@ impl DdlRun {
         };
         let mut run = Self {
             session,
-            marker: Marker::of(&at.meta, &at.job),
+            marker: Marker::new(&at.meta, &at.job),
             at,
             restarts: request.restarts,
             seq,
@@ -114,7 +114,7 @@ impl DdlRun {
         run.require_sole_writer().await?;
         if request.needs_approval && matches!(run.attempt, Attempt::None | Attempt::Asked { .. }) && !run.is_approved() {
             run.record_pause(committer).await?;
-            return Err(waits(ddl));
+            return Err(approval_required(ddl));
         }
         Ok(run)
     }
@@ -221,7 +221,7 @@ impl DdlRun {
             return Ok(());
         }
         if self.renames() {
-            self.marker.lay_out(&mut self.session).await?;
+            self.marker.create(&mut self.session).await?;
         }
         let repeatable = Attempt::Begun {
             before: String::new(),
@@ -276,10 +276,10 @@ impl DdlRun {
             .changed()
             .find(|(_, table)| has_loop_guard && table.state.is_staged)
         {
-            return Err(shared::copy_over_own_site(&ddl, table));
+            return Err(shared::two_way_ddl_error(&ddl, table));
         }
         for (_, table) in edit.tables.changed() {
-            protected.allow(table.target_name()).map_err(Error::unsuitable)?;
+            protected.check_writable(table.target_name()).map_err(Error::unsuitable)?;
         }
         let tables = edit.tables.clone();
         let mut next = committer.committed().next();
@@ -311,12 +311,12 @@ fn engine_after(ddl: &Ddl, outcome: &DdlOutcome) -> Engine {
         Some(table) if !table.is_innodb() => Engine::Other,
         _ => Engine::InnoDb,
     };
-    rewrite::engine(&ddl.statement, ddl.session.reading()).unwrap_or(inherited)
+    rewrite::engine(&ddl.statement, ddl.session.parse_mode()).unwrap_or(inherited)
 }
 
 /// Returns the schema change with its statement rewritten to mean the same on the target as on the source.
-fn for_target(ddl: &Ddl, mode: DdlMode, engine: Engine, wanted: &Wanted, catalog: &Catalog) -> Ddl {
-    let (mut ddl, reading) = (ddl.clone(), ddl.session.reading());
+fn for_target(ddl: &Ddl, mode: DdlMode, engine: Engine, wanted: &TableSelector, catalog: &Catalog) -> Ddl {
+    let (mut ddl, reading) = (ddl.clone(), ddl.session.parse_mode());
     let rule_of = |table: &TableName| {
         let original = ddl.steps.iter().find_map(|step| match step {
             DdlStep::Catalog(CatalogChange::GhostCreated { original, .. }) => Some(original),
@@ -390,7 +390,7 @@ fn explained(ddl: &Ddl, error: Error) -> Error {
     }
 }
 
-fn waits(ddl: &Ddl) -> Error {
+fn approval_required(ddl: &Ddl) -> Error {
     Error::DdlWaits {
         gtid: ddl.gtid.to_string(),
         statement: ddl.excerpt(),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::core::copy::late_index::late;
+use crate::core::copy::late_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::stream::progress::{CopyRow, OldRows};
 use crate::core::stream::schema_change::Replacement;
@@ -40,28 +40,28 @@ use crate::mysql::source::tables::table_exists;
 /// table are blocked during this wait.
 const TRUNCATE_WAIT_S: u32 = 1;
 /// Interval between attempts to truncate a table while it is being emptied row by row.
-const TRUNCATE_EVERY: Duration = Duration::from_secs(10);
+const TRUNCATE_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of rows deleted per transaction when a table is emptied row by row. Estimated to take a second or two.
 const EMPTIED_ROWS: u64 = 20_000;
 /// Interval between heartbeats during a series of short queries. Other peers may take over the job after 3 s without a heartbeat.
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The normal lock wait timeout of the session in seconds, as set by `apply_session`.
 const LOCK_WAIT_S: u32 = 10;
 
 /// Sends the owner's heartbeats during work that consists of many short steps.
 #[derive(Debug)]
-struct KeptAlive {
+struct KeepAlive {
     at: Instant,
 }
 
-impl KeptAlive {
+impl KeepAlive {
     fn new() -> Self {
         Self { at: Instant::now() }
     }
 
     /// Sends a heartbeat if one is due. Call it between steps, while no row is being written.
     async fn ping_if_due(&mut self, committer: &mut Committer) -> Result<(), Error> {
-        if self.at.elapsed() >= ALIVE_EVERY {
+        if self.at.elapsed() >= KEEPALIVE_INTERVAL {
             committer.owner().send_heartbeat().await?;
             self.at = Instant::now();
         }
@@ -73,24 +73,24 @@ impl KeptAlive {
 pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
     let before = committer.committed().get().clone();
     let mut after: Vec<TableSchema> = before.tables.clone();
-    after.retain(|table| !change.concerns(&table.name));
-    let mut there: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
+    after.retain(|table| !change.affects(&table.name));
+    let mut present: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
     after.extend(change.copied.iter().map(|by| by.table.clone()));
     let names: Vec<TableName> = change.copied.iter().map(|by| by.table.target_name().clone()).collect();
     for name in &names {
-        registry.protected().allow(name).map_err(Error::unsuitable)?;
+        registry.protected().check_writable(name).map_err(Error::unsuitable)?;
     }
-    triggers::require_right(committer.owner(), &names).await?;
+    triggers::require_privilege(committer.owner(), &names).await?;
     let (mut copy, mut change) = (Vec::new(), change.clone());
-    ddl_session::take_all_definitions(committer.session().session()).await?;
-    let mut alive = KeptAlive::new();
+    ddl_session::relax_checks(committer.session().session()).await?;
+    let mut alive = KeepAlive::new();
     let is_kept = |table: &TableSchema| {
         change
             .copied
             .iter()
             .any(|by| by.table.name == table.name && by.table.target_name() == table.target_name())
     };
-    let is_given_up = |table: &&TableSchema| table.state.is_staged && change.concerns(&table.name) && !is_kept(table);
+    let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
     let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
     for by in &mut change.copied {
         by.table.state = TableState {
@@ -102,7 +102,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
             Some(known) => copied_again(by, known, &after, committer).await,
-            None => begun(by, &after, &mut there, committer, registry).await,
+            None => begun(by, &after, &mut present, committer, registry).await,
         };
         copy.push(row?);
     }
@@ -114,7 +114,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let seq = committer.commit(&[], NextProgress::replace(progress), 0).await?;
     for table in &given_up {
         let meta = committer.owner().meta().clone();
-        staging::give_up(committer.session().session(), &meta, table).await?;
+        staging::detach(committer.session().session(), &meta, table).await?;
     }
     TableManager::new(committer, registry).register_tables().await?;
     drop_plain_indexes(&made, committer).await?;
@@ -129,7 +129,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
 fn row_of(by: &Replacement) -> CopyRow {
     CopyRow {
         since: by.since.clone(),
-        ..CopyRow::begun(by.table.name.clone(), by.rows_estimate)
+        ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
     }
 }
 
@@ -137,16 +137,16 @@ fn row_of(by: &Replacement) -> CopyRow {
 async fn begun(
     by: &Replacement,
     tables: &[TableSchema],
-    there: &mut Vec<TableSchema>,
+    present: &mut Vec<TableSchema>,
     committer: &mut Committer,
     registry: &mut TargetTables,
 ) -> Result<CopyRow, Error> {
     let made = TableManager::new(committer, registry)
-        .create_table(tables, &by.table, true, there)
+        .create_table(tables, &by.table, true, present)
         .await?;
     Ok(CopyRow {
         old_rows: made.old_rows,
-        lacks_indexes: made.is_new && !late(&by.table.on_target(), by.rows_estimate).is_empty(),
+        lacks_indexes: made.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty(),
         ..row_of(by)
     })
 }
@@ -161,12 +161,12 @@ async fn copied_again(
 ) -> Result<CopyRow, Error> {
     let (meta, job) = (committer.owner().meta().clone(), committer.owner().job().clone());
     if committer.owner().has_loop_guard() {
-        return Err(shared::no_copy_over_own_site(known));
+        return Err(shared::two_way_resync_error(known));
     }
     // The table counts as shared if the old or the new spec says that others write to it.
     let asked = if shared::is_merged(known) { known } else { &by.table };
     if let Some(other) = shared::other_owner(committer.owner().control(), &meta, &job, tables, asked).await? {
-        return Err(shared::no_reset(asked, &other));
+        return Err(shared::reset_refused(asked, &other));
     }
     let table = by.table.on_target().into_owned();
     let session = committer.owner().control();
@@ -191,7 +191,7 @@ async fn copied_again(
     let copy = &committer.committed().get().copy;
     let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
     let is_complete = copy.iter().all(|row| row.table != known.name || row.is_done);
-    by.table.state.is_staged = old_rows.is_due() && (is_complete || known.state.is_staged);
+    by.table.state.is_staged = old_rows.needs_clearing() && (is_complete || known.state.is_staged);
     Ok(CopyRow {
         old_rows,
         lacks_indexes: lacks_indexes && old_rows != OldRows::Dropped,
@@ -219,24 +219,24 @@ pub(crate) async fn clear_tables(
     registry: &mut TargetTables,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.is_due();
+    let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.needs_clearing();
     let copy = committer.committed().get().copy.iter().enumerate();
     let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
-    let (mut cleared, mut alive) = (Vec::new(), KeptAlive::new());
+    let (mut cleared, mut alive) = (Vec::new(), KeepAlive::new());
     for (at, row) in &due {
         alive.ping_if_due(committer).await?;
         let table = committer.committed().on_target(&row.table)?;
         let is_staged = committer.committed().named(&row.table)?.1.state.is_staged;
-        registry.protected().allow(&table.name).map_err(Error::unsuitable)?;
+        registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
             _ if is_staged && (row.old_rows == OldRows::Dropped || !is_usable(&table, committer).await?) => {
-                remake(row, committer).await?;
+                recreate(row, committer).await?;
                 false
             }
             OldRows::Dropped => {
-                remake(row, committer).await?;
-                !late(&table, row.rows_estimate).is_empty()
+                recreate(row, committer).await?;
+                !deferred_indexes(&table, row.rows_estimate).is_empty()
             }
             _ if empty(&table.name, committer, stop).await? => row.lacks_indexes,
             _ => break,
@@ -274,12 +274,12 @@ async fn is_usable(staging: &TableSchema, committer: &mut Committer) -> Result<b
 }
 
 /// Creates the empty table or staging table that a copy fills.
-async fn remake(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
+async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
     let meta = committer.owner().meta().clone();
     let table = committer.committed().named(&row.table)?.1.clone();
     let parents = foreign_key::parents(&table);
     let is_related = |other: &&TableSchema| parents.contains(&other.name) || foreign_key::parents(other).contains(&table.name);
-    let there: Vec<TableSchema> = committer
+    let present: Vec<TableSchema> = committer
         .committed()
         .get()
         .tables
@@ -288,12 +288,12 @@ async fn remake(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
         .map(|table| table.on_target().into_owned())
         .collect();
     let session = committer.session().session();
-    ddl_session::take_all_definitions(session).await?;
+    ddl_session::relax_checks(session).await?;
     if table.state.is_staged {
-        staging::create(session, &meta, &table, row.old_rows == OldRows::Emptied, &there).await?;
+        staging::create(session, &meta, &table, row.old_rows == OldRows::Emptied, &present).await?;
     } else {
         create::drop_table(session, &meta, table.target_name()).await?;
-        create::make(session, &table.on_target(), &there).await?;
+        create::create_table(session, &table.on_target(), &present).await?;
     }
     session.execute(STRICT).await.map(drop)
 }
@@ -303,12 +303,12 @@ async fn remake(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
 async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationToken) -> Result<bool, Error> {
     let table = quote::table(name);
     let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
-    let (mut alive, mut truncate_at) = (KeptAlive::new(), Instant::now());
+    let (mut alive, mut truncate_at) = (KeepAlive::new(), Instant::now());
     while !stop.is_cancelled() {
         alive.ping_if_due(committer).await?;
         if Instant::now() >= truncate_at {
             match truncate(&table, committer).await {
-                Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_EVERY,
+                Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_INTERVAL,
                 outcome => return outcome.map(|()| true),
             }
         }

@@ -47,9 +47,9 @@ pub(crate) struct Shadows<'a> {
 
 impl<'a> Shadows<'a> {
     /// Creates and locks the schema. The session must have the settings for peer's own statements (`ddl_session::prepare`).
-    pub(crate) async fn hold(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
+    pub(crate) async fn acquire(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
         let schema = shadow_schema(meta.schema());
-        hold_schema(session, &schema, LOCK_WAIT).await?;
+        lock_schema(session, &schema, LOCK_WAIT).await?;
         Ok(Self {
             session,
             schema,
@@ -62,10 +62,10 @@ impl<'a> Shadows<'a> {
     }
 
     /// Restores the session's settings for peer's own statements and drops the shadow table. Also works after a failure.
-    pub(super) async fn give_up(mut self, name: &TableName) -> Result<(), Error> {
+    pub(super) async fn abort(mut self, name: &TableName) -> Result<(), Error> {
         ddl_session::prepare(self.session).await?;
         if let Ok(shadow) = self.name(name) {
-            self.take_away(&shadow).await?;
+            self.drop_shadow(&shadow).await?;
         }
         self.release().await
     }
@@ -74,12 +74,12 @@ impl<'a> Shadows<'a> {
     pub(crate) async fn after(&mut self, before: &TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
         let text = self
             .relocated(&ddl.statement, &ddl.session, &before.name)
-            .ok_or_else(|| not_read(ddl))?;
-        let shadow = self.lay_out(&before.with_plain_columns()).await?;
+            .ok_or_else(|| parse_error(ddl))?;
+        let shadow = self.create_shadow(&before.with_plain_columns()).await?;
         let implicit = implicit_indexes(before);
         foreign_indexes::alter_as(self.session, &shadow, &implicit, &text, &ddl.session).await?;
         if ddl.indexed_table().is_some() {
-            foreign_indexes::follow(self.session, &shadow, &implicit, ddl.indexes.as_deref()).await?;
+            foreign_indexes::sync_indexes(self.session, &shadow, &implicit, ddl.indexes.as_deref()).await?;
         }
         self.read(&shadow, &before.name).await
     }
@@ -94,7 +94,7 @@ impl<'a> Shadows<'a> {
         let shadow = self.name(name)?;
         let model = match model {
             Some(model) => Some(
-                self.lay_out(&reshape::renamed(
+                self.create_shadow(&reshape::renamed(
                     &model.with_plain_columns(),
                     &TableName::new(&model.name.schema, MODEL),
                 ))
@@ -103,10 +103,10 @@ impl<'a> Shadows<'a> {
             None => None,
         };
         let text = self.relocated(&ddl.statement, &ddl.session, name);
-        self.take_away(&shadow).await?;
-        let created = ddl_session::run_as(self.session, &text.ok_or_else(|| not_read(ddl))?, &ddl.session).await;
+        self.drop_shadow(&shadow).await?;
+        let created = ddl_session::run_as(self.session, &text.ok_or_else(|| parse_error(ddl))?, &ddl.session).await;
         if let Some(model) = model {
-            self.take_away(&model).await?;
+            self.drop_shadow(&model).await?;
         }
         created?;
         self.read(&shadow, name).await
@@ -114,7 +114,7 @@ impl<'a> Shadows<'a> {
 
     /// Returns whether an `ALTER TABLE` turns the target table `before` into `after`. `source` holds the session settings for the
     /// statement.
-    pub(super) async fn make_of(
+    pub(super) async fn produces(
         &mut self,
         before: &TableSchema,
         sql: &str,
@@ -124,22 +124,22 @@ impl<'a> Shadows<'a> {
         let Some(text) = self.relocated(sql.as_bytes(), source, &before.name) else {
             return Ok(false);
         };
-        let shadow = self.lay_out(before).await?;
+        let shadow = self.create_shadow(before).await?;
         ddl_session::run_as(self.session, &text, source).await?;
         let found = self.read(&shadow, &after.name).await?;
-        let wanted = self.lay_out(after).await?;
+        let wanted = self.create_shadow(after).await?;
         let wanted = self.read(&wanted, &after.name).await?;
         Ok(difference::is_same(&found.create_sql, &wanted.create_sql))
     }
 
     /// Returns the table's definition as `SHOW CREATE TABLE` formats it on the target.
     pub(crate) async fn printed(&mut self, table: &TableSchema) -> Result<String, Error> {
-        let shadow = self.lay_out(table).await?;
+        let shadow = self.create_shadow(table).await?;
         Ok(self.read(&shadow, &table.name).await?.create_sql)
     }
 
     /// Returns the definition of a target table after a statement; `None` if the table's name in the statement cannot be parsed.
-    /// `source` holds the session settings for the statement. `give_up` drops the shadow table.
+    /// `source` holds the session settings for the statement. `abort` drops the shadow table.
     pub(crate) async fn outcome(
         &mut self,
         before: &TableSchema,
@@ -149,16 +149,16 @@ impl<'a> Shadows<'a> {
         let Some(text) = self.relocated(text, source, &before.name) else {
             return Ok(None);
         };
-        let shadow = self.lay_out(before).await?;
+        let shadow = self.create_shadow(before).await?;
         ddl_session::run_as(self.session, &text, source).await?;
         let found = inspect::create_sql(self.session, &shadow).await?;
         let real = |parent: &TableName| Some(self.real_parent(parent, &before.name));
         Ok(found.map(|definition| foreign_key::with_parents(&definition, &self.schema, &before.name.schema, real)))
     }
 
-    async fn lay_out(&mut self, table: &TableSchema) -> Result<TableName, Error> {
+    async fn create_shadow(&mut self, table: &TableSchema) -> Result<TableName, Error> {
         let shadow = self.name(&table.name)?;
-        self.take_away(&shadow).await?;
+        self.drop_shadow(&shadow).await?;
         let aliases: BTreeMap<TableName, TableName> = foreign_key::parents(table)
             .into_iter()
             .map(|parent| (parent.clone(), self.alias(parent, &table.name)))
@@ -175,7 +175,7 @@ impl<'a> Shadows<'a> {
     async fn read(&mut self, shadow: &TableName, name: &TableName) -> Result<TableSchema, Error> {
         let found = inspect::tables(self.session, std::slice::from_ref(shadow)).await;
         ddl_session::prepare(self.session).await?;
-        self.take_away(shadow).await?;
+        self.drop_shadow(shadow).await?;
         Ok(reshape::moved(&found?.remove(0), name, |parent| {
             self.real_parent(parent, name)
         }))
@@ -206,7 +206,7 @@ impl<'a> Shadows<'a> {
         at.and_then(|at| self.parents.get(at)).unwrap_or(child).clone()
     }
 
-    async fn take_away(&mut self, shadow: &TableName) -> Result<(), Error> {
+    async fn drop_shadow(&mut self, shadow: &TableName) -> Result<(), Error> {
         let sql = format!("DROP TABLE IF EXISTS {}", quote::table(shadow));
         self.session.execute(sql).await.map(drop)
     }
@@ -232,7 +232,7 @@ impl<'a> Shadows<'a> {
 }
 
 /// Creates the shadow schema and locks it against other jobs.
-pub(super) async fn hold_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
+pub(super) async fn lock_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
     let taken: Option<Option<i64>> = session
         .first(format!("SELECT GET_LOCK({}, {})", lock_name(schema), wait.as_secs()))
         .await?;
@@ -261,7 +261,7 @@ fn lock_name(schema: &str) -> String {
     quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
 }
 
-fn not_read(ddl: &Ddl) -> Error {
+fn parse_error(ddl: &Ddl) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: redactable!("`{}`, which cannot be rewritten for a different table", ddl.excerpt()),

@@ -20,13 +20,13 @@ use crate::mysql::sink::tables::{create, ddl_session};
 use crate::mysql::source::tables::table_exists;
 
 /// Creates the empty staging table for `table`. If `keeps_form` is true, the staging table gets the live table's columns and
-/// indexes, which may include some that the source lacks. `there` lists the job's tables on the target.
+/// indexes, which may include some that the source lacks. `present` lists the job's tables on the target.
 pub(super) async fn create(
     session: &mut Session,
     meta: &Meta,
     table: &TableSchema,
     keeps_form: bool,
-    there: &[TableSchema],
+    present: &[TableSchema],
 ) -> Result<(), Error> {
     let mut wanted = table.live_on_target().into_owned();
     let staging = staging_name(&wanted.name);
@@ -38,7 +38,7 @@ pub(super) async fn create(
             wanted.create_sql = with_constraints_of(&live, &wanted.create_sql);
         }
     }
-    create::make(session, &reshape::renamed(&wanted, &staging), there).await
+    create::create_table(session, &reshape::renamed(&wanted, &staging), present).await
 }
 
 /// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because
@@ -99,7 +99,7 @@ pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName
 }
 
 /// Drops the staging table of a table that leaves the job but stays on the target, and restores the live table's constraints.
-pub(super) async fn give_up(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
+pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
     let table = table.live_on_target();
     abandon(session, meta, &table.name).await?;
     let Some(live) = inspect::create_sql(session, &table.name).await? else {

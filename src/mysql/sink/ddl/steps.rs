@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
-use crate::core::scope::wanted::Way;
+use crate::core::scope::wanted::RowMapping;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress::OldRows;
-use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, has_other_key};
+use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::mapping::staging_name;
 use crate::core::table::reshape::name_after;
@@ -23,7 +23,7 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::alteration::Alteration;
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
-use crate::mysql::sink::ddl::expectation::possible;
+use crate::mysql::sink::ddl::expectation::ignore_refusal;
 use crate::mysql::sink::ddl::journal::Marker;
 use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::ddl::{alteration, foreign_indexes, mapped, staging};
@@ -122,7 +122,7 @@ impl Steps<'_> {
                 }
                 Err(error) => return Err(error),
                 Ok(()) if self.at.ddl.indexed_table().is_some() && !before.state.is_replayed => {
-                    foreign_indexes::follow(
+                    foreign_indexes::sync_indexes(
                         self.session,
                         before.target_name(),
                         &implicit_indexes(&before),
@@ -149,7 +149,7 @@ impl Steps<'_> {
             }
         };
         let is_half_copied = self.at.outcome.copy(name).is_some_and(|row| !row.is_done && row.rows > 0);
-        if self.applies() && copy.is_none() && is_half_copied && has_other_key(&before, &after) {
+        if self.applies() && copy.is_none() && is_half_copied && key_differs(&before, &after) {
             self.at.require_sole_writer(self.session, &before).await?;
             let keeps_rows = self.at.outcome.copy(name).is_some_and(|row| row.old_rows == OldRows::Merged);
             copy = Some(if keeps_rows { OldRows::Merged } else { OldRows::Emptied });
@@ -170,13 +170,13 @@ impl Steps<'_> {
 
     async fn create(&mut self, name: &TableName, like: Option<&TableName>) -> Result<(), Error> {
         let chosen = self.at.chosen(name)?;
-        self.at.protected.allow(&chosen.to).map_err(Error::unsuitable)?;
+        self.at.protected.check_writable(&chosen.to).map_err(Error::unsuitable)?;
         let others = self.at.other_writers(self.session, name, &chosen.to).await?;
         let is_alone = others.is_empty() && chosen.rule.as_ref().is_none_or(|rule| !rule.merge);
         let is_mirror =
-            self.applies() && is_alone && like.is_none() && chosen.has_source_form() && chosen.way() == Way::default();
+            self.applies() && is_alone && like.is_none() && chosen.has_source_form() && chosen.mapping() == RowMapping::default();
         let table = if is_mirror && let Some(statement) = self.at.source_statement(&chosen) {
-            self.make_room(&chosen.to, self.at.ddl.schema_collation.clone()).await?;
+            self.free_name(&chosen.to, self.at.ddl.schema_collation.clone()).await?;
             ddl_session::run_as(self.session, &statement.text, &statement.session).await?;
             let mut table = self.at.read_back(self.session, &chosen, &statement).await?;
             table.state.is_replayed = true;
@@ -191,7 +191,7 @@ impl Steps<'_> {
             if self.applies() {
                 shared::check(&table, &others)?;
                 if is_alone {
-                    self.make_room(&chosen.to, table.schema_collation.clone()).await?;
+                    self.free_name(&chosen.to, table.schema_collation.clone()).await?;
                 }
                 self.ensure(&table).await?;
             }
@@ -204,14 +204,14 @@ impl Steps<'_> {
 
     async fn shadow_created(&mut self, name: &TableName, like: Option<&TableName>) -> Result<TableSchema, Error> {
         let model = like.map(|model| self.at.known(model)).transpose()?;
-        let mut shadows = Shadows::hold(self.session, &self.at.meta).await?;
+        let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
         let created = shadows.created(name, model, &self.at.ddl).await;
-        shadows.give_up(name).await?;
+        shadows.abort(name).await?;
         created
     }
 
     /// Ensures that the schema exists and that the table name is free. A table that has rows is never dropped.
-    async fn make_room(&mut self, name: &TableName, collation: Option<String>) -> Result<(), Error> {
+    async fn free_name(&mut self, name: &TableName, collation: Option<String>) -> Result<(), Error> {
         if table_exists(self.session, name).await? {
             if create::has_rows(self.session, name).await? {
                 return Err(self.at.name_is_taken(name));
@@ -223,8 +223,8 @@ impl Steps<'_> {
 
     /// Creates the target table. If other shards already write to it, checks the existing table instead.
     async fn ensure(&mut self, table: &TableSchema) -> Result<(), Error> {
-        let there: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
-        create::ensure(self.session, &table.on_target(), &there, Content::Any)
+        let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
+        create::ensure(self.session, &table.on_target(), &present, Content::Any)
             .await
             .map(drop)
     }
@@ -233,7 +233,7 @@ impl Steps<'_> {
     /// creates its staging table.
     async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
         let (name, target) = (&by.table.name, by.table.target_name());
-        self.at.protected.allow(target).map_err(Error::unsuitable)?;
+        self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
         if !self.applies() {
             self.at.outcome.put(by.table.clone());
             self.at.outcome.outdate_ghosts(name);
@@ -245,7 +245,7 @@ impl Steps<'_> {
                 if by.table.key.is_none() || !differences.is_empty() {
                     return Err(self
                         .at
-                        .endangers_archive(known, &format!("the target table has {}", differences.join(", "))));
+                        .archive_at_risk(known, &format!("the target table has {}", differences.join(", "))));
                 }
                 OldRows::Merged
             }
@@ -254,7 +254,7 @@ impl Steps<'_> {
                 let others = self.at.other_writers(self.session, name, target).await?;
                 shared::check(&by.table, &others)?;
                 if others.is_empty() && !shared::is_merged(&by.table) {
-                    self.make_room(target, by.table.schema_collation.clone()).await?;
+                    self.free_name(target, by.table.schema_collation.clone()).await?;
                 }
                 self.ensure(&by.table).await?;
                 OldRows::None
@@ -276,7 +276,7 @@ impl Steps<'_> {
                 let table = self.at.known(name)?;
                 self.at.require_sole_writer(self.session, table).await?;
                 if table.is_archive() && table.key.is_none() {
-                    return Err(self.at.endangers_archive(table, "the table has no key"));
+                    return Err(self.at.archive_at_risk(table, "the table has no key"));
                 }
                 let old_rows = if table.is_archive() {
                     OldRows::Merged
@@ -297,11 +297,11 @@ impl Steps<'_> {
         if self.applies() && !self.plan.is_renamed {
             let mut departures = BTreeMap::new();
             for (from, _) in moved.iter().filter(|(_, to)| to.is_none()) {
-                departures.insert(from, self.depart(from, &name_after(from, pairs), &after).await?);
+                departures.insert(from, self.leave_job(from, &name_after(from, pairs), &after).await?);
             }
             let mut renames = Vec::new();
             for (from, to) in mapped::renames(self.at, pairs, moved, &departures) {
-                self.at.protected.allow(&to).map_err(Error::unsuitable)?;
+                self.at.protected.check_writable(&to).map_err(Error::unsuitable)?;
                 let owner = after.tables().find(|table| table.target_name().schema == to.schema);
                 create::ensure_schema(
                     self.session,
@@ -342,7 +342,7 @@ impl Steps<'_> {
     /// Prepares a table that leaves the job through a rename, and returns its new target name, which is an unused name in its
     /// current schema. The table's constraints are dropped, because they could block the job's tables and the job will not see a
     /// later `DROP TABLE` for this table.
-    async fn depart(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
+    async fn leave_job(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
         self.abandon_staging(name).await?;
         let table = self.at.known(name)?.live_on_target().into_owned();
         let live = inspect::create_sql(self.session, &table.name).await?.unwrap_or_default();
@@ -400,14 +400,14 @@ impl Steps<'_> {
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
             if table.is_archive() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
-                return Err(self.at.endangers_archive(
+                return Err(self.at.archive_at_risk(
                     table,
                     "the source table no longer exists, so there is no new copy to merge with these \
                         rows",
                 ));
             }
             let target = table.target_name().clone();
-            self.at.protected.allow(&target).map_err(Error::unsuitable)?;
+            self.at.protected.check_writable(&target).map_err(Error::unsuitable)?;
             self.abandon_staging(name).await?;
             create::drop_table(self.session, &self.at.meta, &target).await?;
         }
@@ -430,7 +430,7 @@ impl Steps<'_> {
         let table = self.at.known(name)?;
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
         for target in [table.target_name()].into_iter().chain(&staging) {
-            self.at.protected.allow(target).map_err(Error::unsuitable)?;
+            self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
             ddl_session::statement(self.session, format!("TRUNCATE TABLE {}", quote::table(target)).as_bytes()).await?;
         }
         Ok(())
@@ -450,12 +450,12 @@ impl Steps<'_> {
     /// That stops the job only if the ghost table later replaces the original table.
     async fn note(&mut self, change: &CatalogChange) -> Result<(), Error> {
         let definition = match change {
-            CatalogChange::GhostCreated { ghost, like, .. } => possible(self.shadow_created(ghost, like.as_ref()).await)?,
+            CatalogChange::GhostCreated { ghost, like, .. } => ignore_refusal(self.shadow_created(ghost, like.as_ref()).await)?,
             CatalogChange::GhostAltered { ghost } if let Some(before) = self.at.outcome.catalog().ghost(ghost) => {
-                let mut shadows = Shadows::hold(self.session, &self.at.meta).await?;
+                let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
                 let after = shadows.after(&before.definition, &self.at.ddl).await;
-                shadows.give_up(ghost).await?;
-                possible(after)?
+                shadows.abort(ghost).await?;
+                ignore_refusal(after)?
             }
             _ => None,
         };
@@ -473,7 +473,7 @@ impl Steps<'_> {
 /// Warns about generated columns that depend on the time zone. `peer check` gives the same warning for a job's initial tables.
 fn warn_of_zoned_columns(table: &TableSchema) {
     let table = table.on_target();
-    let zoned = definition::speaking_of(&table.create_sql, &create::zoned_columns(&table.columns));
+    let zoned = definition::dependent_expressions(&table.create_sql, &create::zoned_columns(&table.columns));
     for column in zoned.iter().filter(|found| !found.is_check) {
         warn!(table = %table.name, column = %column.name, "a generated column depends on the time zone, and may differ on the target (PEER2046)");
     }

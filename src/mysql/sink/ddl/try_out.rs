@@ -25,7 +25,7 @@ use crate::mysql::error::Error;
 use crate::mysql::meta_schema::MARK;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::shadow::{hold_schema, release_schema};
+use crate::mysql::sink::ddl::shadow::{lock_schema, release_schema};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::tables::create;
@@ -33,21 +33,21 @@ use crate::mysql::sink::tables::ddl_session;
 
 /// Longest wait for another job to release the schema, which it normally holds for milliseconds.
 const SCHEMA_WAIT: Duration = Duration::from_secs(2);
-const DROPPED_AT_ONCE: usize = 100;
+const DROPS_PER_BATCH: usize = 100;
 /// The name prefix of all test tables. The session id follows it.
 const PREFIX: &str = "peer_try_";
 
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct DryRunResult {
     /// Number of tables that the server accepts.
     pub taken: usize,
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RejectedTable>,
     /// Number of tables not tried because time ran out.
     pub untried: usize,
 }
 
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct RejectedTable {
     /// The table's index in the list of tables to try.
     pub at: usize,
     /// The server's error, with scratch names replaced by the job's names.
@@ -60,16 +60,16 @@ pub(crate) struct Refused {
 ///
 /// # Errors
 /// Nothing could be tested, because the account lacks the privilege to create the schema or the connection was lost.
-pub(crate) async fn try_out(
+pub(crate) async fn dry_run(
     endpoint: &DatabaseSpec,
     meta: &Meta,
     tables: &[TableSchema],
     limit: Duration,
-) -> Result<Answers, Error> {
+) -> Result<DryRunResult, Error> {
     let deadline = Instant::now() + limit;
     let mut apply = ApplySession::connect(endpoint).await?;
     let mut scratch = Scratch::open(apply.session(), meta).await?;
-    let tried = scratch.make_all(tables, deadline).await;
+    let tried = scratch.create_all(tables, deadline).await;
     let closed = scratch.close(meta).await;
     apply.close().await;
     let answers = tried?;
@@ -92,13 +92,13 @@ impl<'a> Scratch<'a> {
     async fn open(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
         // End any open transaction and enable autocommit, because `sql_log_bin` cannot be changed inside a transaction.
         session.execute("ROLLBACK; SET SESSION autocommit = 1").await?;
-        ddl_session::take_all_definitions(session).await?;
+        ddl_session::relax_checks(session).await?;
         // A backup may block DDL on the whole server for a long time, and the test has only seconds.
         session.execute("SET SESSION lock_wait_timeout = 1").await?;
         let prefix = format!("{PREFIX}{}_", session.connection_id());
         let schema = shadow_schema(meta.schema());
-        hold_schema(session, &schema, SCHEMA_WAIT).await?;
-        let laid_out = lay_out(session, &schema, &prefix).await;
+        lock_schema(session, &schema, SCHEMA_WAIT).await?;
+        let laid_out = prepare_schema(session, &schema, &prefix).await;
         release_schema(session, &schema).await?;
         laid_out?;
         Ok(Self {
@@ -111,9 +111,9 @@ impl<'a> Scratch<'a> {
         })
     }
 
-    async fn make_all(&mut self, tables: &[TableSchema], deadline: Instant) -> Result<Answers, Error> {
-        let mut answers = Answers::default();
-        let places = Places::of(tables);
+    async fn create_all(&mut self, tables: &[TableSchema], deadline: Instant) -> Result<DryRunResult, Error> {
+        let mut answers = DryRunResult::default();
+        let places = TableGroups::new(tables);
         for (at, table) in tables.iter().enumerate() {
             if places.first[at] != at {
                 continue;
@@ -123,13 +123,13 @@ impl<'a> Scratch<'a> {
                 answers.untried += alike;
                 continue;
             }
-            match self.make(table, at, &places).await {
+            match self.create(table, at, &places).await {
                 Ok(()) => answers.taken += alike,
                 Err(error) if error.server_code().is_none() || error.is_connection_gone() => return Err(error),
                 Err(error) if error.is_lock_conflict() => answers.untried += alike,
                 Err(error) => {
                     let error = self.translated(error, &table.name);
-                    answers.refused.push(Refused {
+                    answers.refused.push(RejectedTable {
                         at,
                         error,
                         others: alike - 1,
@@ -140,22 +140,22 @@ impl<'a> Scratch<'a> {
         Ok(answers)
     }
 
-    async fn make(&mut self, table: &TableSchema, at: usize, places: &Places<'_>) -> Result<(), Error> {
+    async fn create(&mut self, table: &TableSchema, at: usize, places: &TableGroups<'_>) -> Result<(), Error> {
         for (schema, parent) in definition::parents(&table.create_sql) {
             let parent = TableName {
                 schema: schema.unwrap_or_else(|| table.name.schema.clone()),
                 table: parent,
             };
             if places.find(&parent).is_none() {
-                self.stand_in(&parent).await?;
+                self.create_stub_parent(&parent).await?;
             }
         }
         let name = self.scratch_name("t", at, &table.name.table);
         let moved = self.moved(table, &name, |parent| match places.find(parent) {
             Some(at) => self.scratch_name("t", at, &parent.table),
-            None => self.stand_in_name(parent),
+            None => self.stub_name(parent),
         })?;
-        create::make(self.session, &moved, &self.tables).await?;
+        create::create_table(self.session, &moved, &self.tables).await?;
         self.made.push(name);
         self.tables.push(moved);
         Ok(())
@@ -163,8 +163,8 @@ impl<'a> Scratch<'a> {
 
     /// Creates an empty copy of an existing parent table on the target, so that foreign keys can be tested without touching the
     /// real table. No copy is created for a missing parent, because the job will find it missing too.
-    async fn stand_in(&mut self, parent: &TableName) -> Result<(), Error> {
-        let name = self.stand_in_name(parent);
+    async fn create_stub_parent(&mut self, parent: &TableName) -> Result<(), Error> {
+        let name = self.stub_name(parent);
         if self.made.contains(&name) || !self.session.allowed_schemas().allows(&parent.schema) {
             return Ok(());
         }
@@ -236,7 +236,7 @@ impl<'a> Scratch<'a> {
         name
     }
 
-    fn stand_in_name(&self, parent: &TableName) -> String {
+    fn stub_name(&self, parent: &TableName) -> String {
         let hash = crate::core::stable_hash::hash64(&[parent.schema.as_bytes(), parent.table.as_bytes()]);
         let name = format!("{}p{hash:x}_", self.prefix);
         self.names.borrow_mut().push((name.clone(), parent.table.clone()));
@@ -272,7 +272,7 @@ impl<'a> Scratch<'a> {
         drop_tables(self.session, &self.schema, &self.made).await?;
         log_statements(self.session, true).await?;
         let session = self.session;
-        hold_schema(session, &self.schema, SCHEMA_WAIT).await?;
+        lock_schema(session, &self.schema, SCHEMA_WAIT).await?;
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME <> {}",
             quote::text(&self.schema),
@@ -290,13 +290,13 @@ impl<'a> Scratch<'a> {
 }
 
 /// Groups tables that differ only in name, so that one of each group is tested.
-struct Places<'a> {
+struct TableGroups<'a> {
     by_name: HashMap<&'a TableName, usize>,
     first: Vec<usize>,
 }
 
-impl<'a> Places<'a> {
-    fn of(tables: &'a [TableSchema]) -> Self {
+impl<'a> TableGroups<'a> {
+    fn new(tables: &'a [TableSchema]) -> Self {
         let mut known: HashMap<String, usize> = HashMap::new();
         let body = |table: &TableSchema| {
             let (_, body) = table.create_sql.split_once(" (\n").unwrap_or_default();
@@ -319,7 +319,7 @@ impl<'a> Places<'a> {
 }
 
 /// Drops the tables left behind by trials whose sessions have ended, and marks the schema as in use by this trial.
-async fn lay_out(session: &mut Session, schema: &str, prefix: &str) -> Result<(), Error> {
+async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Result<(), Error> {
     log_statements(session, false).await?;
     let sql = format!(
         "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND LEFT(TABLE_NAME, {}) = {}",
@@ -356,7 +356,7 @@ fn lock_name(prefix: &str) -> String {
 }
 
 async fn drop_tables(session: &mut Session, schema: &str, tables: &[String]) -> Result<(), Error> {
-    for tables in tables.chunks(DROPPED_AT_ONCE) {
+    for tables in tables.chunks(DROPS_PER_BATCH) {
         let names: Vec<String> = tables.iter().map(|table| quote::qualified(schema, table)).collect();
         session.execute(format!("DROP TABLE IF EXISTS {}", names.join(", "))).await?;
     }

@@ -8,11 +8,11 @@ use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDi
 use crate::core::ids::{JobId, Seq};
 use crate::core::job::skip::Skip;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 
 /// The `decision` value for a transaction that waits for an operator.
 pub(super) const PAUSED: &str = "paused";
@@ -30,12 +30,12 @@ pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) ->
     let last = session
         .first::<u64>(format!(
             "SELECT CAST(COALESCE(MAX(number), 0) AS UNSIGNED) FROM {table} WHERE {}",
-            of_job(job)
+            job_condition(job)
         ))
         .await?;
     let sql = format!(
         "SELECT gtid, COUNT(*) FROM {table} WHERE {} AND decision = '{PAUSED}' GROUP BY gtid",
-        of_job(job)
+        job_condition(job)
     );
     Ok(RecordedConflicts {
         last: last.unwrap_or(0),
@@ -73,7 +73,7 @@ pub(crate) fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> S
     format!(
         "DELETE FROM {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.table("conflict"),
-        of_job(job),
+        job_condition(job),
         quote::text(gtid)
     )
 }
@@ -83,7 +83,7 @@ pub(crate) fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) ->
     format!(
         "DELETE FROM {} WHERE {} AND number <= {}",
         meta.table("conflict"),
-        of_job(job),
+        job_condition(job),
         last.saturating_sub(kept)
     )
 }
@@ -93,7 +93,7 @@ pub(crate) fn resolved_statement(meta: &Meta, job: &JobId, gtid: &str) -> String
     format!(
         "UPDATE {} SET decision = 'resolved' WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.table("conflict"),
-        of_job(job),
+        job_condition(job),
         quote::text(gtid)
     )
 }
@@ -105,13 +105,13 @@ pub(crate) fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Ski
         meta.table("conflict"),
         quote::text(&skip.author),
         quote::text(&skip.reason),
-        of_job(job),
+        job_condition(job),
         quote::text(gtid)
     )
 }
 
 /// Returns the record for a skipped transaction that had no earlier conflict.
-pub(crate) fn skip_record(number: u64, gtid: &Gtid, skip: &Skip) -> Conflict {
+pub(crate) fn skip_record(number: u64, gtid: &TransactionId, skip: &Skip) -> Conflict {
     Conflict {
         number,
         kind: "skip".into(),
@@ -131,7 +131,7 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
     let sql = |columns: &str| {
         format!(
             "SELECT {columns} FROM {table} WHERE {} ORDER BY commit_seq DESC, number DESC LIMIT {CONFLICTS_KEPT}",
-            of_job(job)
+            job_condition(job)
         )
     };
     session.execute("SET SESSION time_zone = '+00:00'").await?;

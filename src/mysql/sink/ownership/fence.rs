@@ -12,15 +12,15 @@ use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
-use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older, explain_blocked_commit};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
+use crate::mysql::sink::ownership::registered_session::{ClearWait, explain_blocked_commit, kill_older};
 
 /// False in a build with `--cfg peer_no_fence`, in which an older owner is neither killed nor rejected. `scripts/faults no-fence`
 /// uses such a build to prove that its checks detect the faults that the fence prevents.
 pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
 /// Maximum number of attempts to increment the epoch. Each attempt waits 2 s for the row lock. If that times out, the sessions
 /// that may hold the lock are killed before the next attempt.
-const BUMP_TRIES: u32 = 5;
+const BUMP_ATTEMPTS: u32 = 5;
 /// Settings of the session that works on the meta tables outside of groups. It holds no lock between two statements, so it may
 /// idle for as long as the largest group takes.
 const CONTROL_SETTINGS: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; SET SESSION autocommit = 1, innodb_lock_wait_timeout = 2, \
@@ -36,9 +36,9 @@ pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> 
 pub(crate) async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
     ensure_row(session, meta, request).await?;
     let Some(epoch) = bump(session, meta, request).await? else {
-        return Err(not_taken(session, meta, request).await?);
+        return Err(acquire_error(session, meta, request).await?);
     };
-    if let Err(error) = clear_older(session, meta, &request.job, epoch, ClearWait::UntilGone).await {
+    if let Err(error) = kill_older(session, meta, &request.job, epoch, ClearWait::UntilGone).await {
         // Release the fence. Otherwise the next owner would conclude that the job had crashed this peer.
         drop(release(session, meta, &request.job, epoch, None).await);
         return Err(error);
@@ -83,9 +83,9 @@ pub(super) fn refuse_foreign(
 }
 
 /// Returns the error that explains why this peer could not take the fence row, which existed a moment ago.
-async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Error, Error> {
+async fn acquire_error(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Error, Error> {
     Ok(match read(session, meta, &request.job).await? {
-        Some(row) if row.is_shut() && row.epoch > request.epoch_seen => Error::FencedOut {
+        Some(row) if row.is_fenced_out() && row.epoch > request.epoch_seen => Error::FencedOut {
             epoch: row.epoch,
             by: row.owner_name,
         },
@@ -102,7 +102,7 @@ pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> R
     let sql = format!(
         "SELECT consecutive_crashes FROM {} WHERE {}",
         meta.table("fence"),
-        of_job(job)
+        job_condition(job)
     );
     Ok(session.first(sql).await?.unwrap_or_default())
 }
@@ -110,7 +110,7 @@ pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> R
 /// Returns the SQL for the new value of `consecutive_crashes`, computed from the row that the previous owner left. That owner
 /// counts as crashed if it held the job only briefly and did not release the job, commit anything or send a heartbeat. The count
 /// stays as it is when this same process reconnects.
-fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
+fn crash_count_sql(meta: &Meta, request: &AcquireRequest) -> String {
     format!(
         "CASE WHEN owner_id = '' \
          OR EXISTS (SELECT 1 FROM {} p WHERE p.job = fence.job AND p.incarnation = fence.incarnation AND p.commit_seq > 0 \
@@ -139,10 +139,10 @@ async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> R
          owner_name = {}, owner_generation = {}, acquired_at = NOW(6) \
          WHERE {} AND cluster_id = {} AND job_instance_id = {} AND (epoch <= {seen} OR NOT ({is_shut} OR {is_protected}))",
         meta.table("fence"),
-        deaths_after_this_owner(meta, request),
+        crash_count_sql(meta, request),
         quote::text(&request.owner_name),
         request.generation,
-        of_job(&request.job),
+        job_condition(&request.job),
         quote::text(&request.cluster_id.0),
         quote::text(&request.instance.0),
     );
@@ -163,9 +163,9 @@ async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
         }
         session.execute("ROLLBACK").await?;
         match outcome {
-            Err(error) if error.is_lock_conflict() && tries < BUMP_TRIES => {
+            Err(error) if error.is_lock_conflict() && tries < BUMP_ATTEMPTS => {
                 explain_blocked_commit(session, meta, job).await?;
-                clear_older(session, meta, job, Epoch(u64::MAX), ClearWait::KillOnly).await?;
+                kill_older(session, meta, job, Epoch(u64::MAX), ClearWait::KillOnly).await?;
             }
             outcome => return outcome,
         }
@@ -180,13 +180,17 @@ async fn bump_both(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
     }
     let issued = session.first::<u64>("SELECT LAST_INSERT_ID()").await?;
     let epoch = Epoch(issued.ok_or_else(|| session.unexpected("no row", "the epoch just issued"))?);
-    let sql = format!("UPDATE {} SET epoch = {epoch} WHERE {}", meta.table("progress"), of_job(job));
+    let sql = format!(
+        "UPDATE {} SET epoch = {epoch} WHERE {}",
+        meta.table("progress"),
+        job_condition(job)
+    );
     session.execute(sql).await?;
     Ok(Some(epoch))
 }
 
 /// Returns why a commit was rejected: either a newer owner exists, or the stored progress has an unexpected commit number.
-pub(crate) async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
+pub(crate) async fn rejection_cause(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
     let found = read(control, meta, job).await?.map(|row| row.epoch);
     if found == Some(held) {
         return Ok(Error::WrongPredecessor { held });
@@ -239,13 +243,13 @@ pub(crate) async fn release(
     let sql = format!(
         "UPDATE {} SET owner_id = '', owner_name = '' WHERE {} AND epoch = {epoch}",
         meta.table("fence"),
-        of_job(job)
+        job_condition(job)
     );
     let is_ours = session.execute(sql).await? == 1;
     let sql = format!(
         "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id <> {}",
         meta.table("session"),
-        of_job(job),
+        job_condition(job),
         ending.unwrap_or_default()
     );
     session.execute(sql).await?;
@@ -254,11 +258,11 @@ pub(crate) async fn release(
 
 /// Evicts the job's current owner, whichever instance of the job it runs, by raising the epoch and killing older sessions.
 /// Returns false if there is no fence row.
-pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
+pub(crate) async fn evict_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
     if read(session, meta, job).await?.is_none() {
         return Ok(false);
     }
-    replace_owner(session, meta, job, "owner_id = '', owner_name = ''", &of_job(job)).await?;
+    replace_owner(session, meta, job, "owner_id = '', owner_name = ''", &job_condition(job)).await?;
     Ok(true)
 }
 
@@ -276,6 +280,6 @@ pub(super) async fn replace_owner(
     );
     let bumped = bump_with(session, meta, job, &sql).await?;
     let epoch = bumped.ok_or_else(|| session.unexpected("a different fence row", "the row read a moment ago"))?;
-    clear_older(session, meta, job, epoch, ClearWait::UntilGone).await?;
+    kill_older(session, meta, job, epoch, ClearWait::UntilGone).await?;
     Ok(epoch)
 }

@@ -230,7 +230,7 @@ impl Meta {
     /// Returns the target schemas that the job must not write to, including the meta schemas of other jobs.
     pub async fn protected(&self, session: &mut Session) -> Result<ProtectedSchemas, Error> {
         let found = meta_schema::own_schemas(session).await?;
-        Ok(ProtectedSchemas::of_job(&self.schema)
+        Ok(ProtectedSchemas::for_job(&self.schema)
             .with(found)
             .limited_to(session.allowed_schemas().clone()))
     }
@@ -244,7 +244,7 @@ impl Meta {
     }
 
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
-        let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), of_job(job)));
+        let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), job_condition(job)));
         format!("BEGIN; {}; COMMIT", deletes.join("; "))
     }
 
@@ -284,7 +284,7 @@ impl Meta {
 }
 
 /// Returns the SQL condition `job = … AND incarnation = …`.
-pub fn of_job(job: &JobId) -> String {
+pub fn job_condition(job: &JobId) -> String {
     format!("job = {} AND incarnation = {}", quote::text(&job.name.0), job.incarnation)
 }
 
@@ -299,7 +299,7 @@ mod tests {
 
     /// Any change to this definition requires a new version in `FENCE_COMMENT` (docs/reference/stability.md).
     #[test]
-    fn the_meta_schema_has_the_golden_definition() {
+    fn meta_schema_matches_golden_file() {
         let golden = include_str!("../../../../tests/golden/v1/peer_meta.sql").lines();
         let is_created_on_demand = |line: &str| line.contains("`cutover`") || line.contains("`dropped_trigger`");
         let expected = golden.filter(|line| !is_created_on_demand(line));

@@ -16,7 +16,7 @@ use crate::mysql::sink::ownership::meta::{Meta, job_values};
 
 /// Timeout for the server's response to a commit. If it expires, the outcome of the commit is unknown
 /// (docs/algorithms/fenced-commit.md).
-pub(crate) const COMMIT_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The out-of-range error that `NO_NUMBER` raises if the progress row is missing or has an unexpected epoch or commit number.
 pub(crate) const REFUSED: u16 = 1690;
 /// An expression that overflows in any `sql_mode`, but only when it is evaluated. A scalar subquery that returns two rows would
@@ -72,7 +72,7 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
 }
 
 /// Extends the progress statement so that it also fails if the previous statement did not affect `expected` rows.
-pub(crate) fn expecting(progress_statement: &str, expected: u64, flavor: Flavor) -> String {
+pub(crate) fn with_row_count_check(progress_statement: &str, expected: u64, flavor: Flavor) -> String {
     let failure = flavor.failing_expression();
     format!("{progress_statement}, incarnation = IF(ROW_COUNT() = {expected}, VALUES(incarnation), {failure})")
 }
@@ -80,7 +80,7 @@ pub(crate) fn expecting(progress_statement: &str, expected: u64, flavor: Flavor)
 /// Returns statements that write a transaction's origin to the binary log before its rows (docs/algorithms/two-way.md#rows). They
 /// insert a progress row and delete it again. The row uses an incarnation number that is unique to the connection and far above
 /// any real incarnation, so it causes no lock waits.
-pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
+pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
     let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
     format!(

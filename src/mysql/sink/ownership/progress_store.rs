@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::{GtidError, GtidSet};
+use crate::core::stream::gtid_set::{PositionError, TransactionSet};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
@@ -18,7 +18,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 use crate::mysql::source::binlog::positions::parse_set;
 
 /// Maximum total size of one job's table definitions: enough for about 50,000 tables, assuming 10 KiB each.
@@ -38,17 +38,18 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
     let sql = format!(
         "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos, fingerprint FROM {} WHERE {} FOR UPDATE",
         meta.table("progress"),
-        of_job(job)
+        job_condition(job)
     );
     let row: Option<Columns> = session.first(sql).await?;
     let (seq, executed, source_uuid, file, offset, fingerprint) =
         row.ok_or_else(|| session.unexpected("no progress", "the row inserted a moment ago"))?;
-    let executed = GtidSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
+    let executed =
+        TransactionSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
     let acknowledged = session
         .first::<String>(format!(
             "SELECT gtid_set FROM {} WHERE {}",
             meta.table("acknowledged"),
-            of_job(job)
+            job_condition(job)
         ))
         .await?;
     Ok(Progress {
@@ -57,7 +58,7 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         executed: executed.into(),
         fingerprint: fingerprint
             .parse()
-            .map_err(|error: GtidError| session.unexpected(error.to_string(), "a fingerprint in progress"))?,
+            .map_err(|error: PositionError| session.unexpected(error.to_string(), "a fingerprint in progress"))?,
         source_uuid,
         position: BinlogPosition { file, offset },
         copy: read_copy(session, meta, job).await?,
@@ -65,14 +66,14 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         scope: read_json(session, meta, job, "scope").await?,
         catalog: read_json(session, meta, job, "catalog").await?.unwrap_or_default(),
         next_scope: None,
-        skips: GtidSet::default(),
+        skips: TransactionSet::default(),
         target_uuid: String::new(),
-        unfinished: GtidSet::default(),
+        unfinished: TransactionSet::default(),
     })
 }
 
 /// Returns the statement that stores `Progress::acknowledged`.
-pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&GtidSet>) -> String {
+pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&TransactionSet>) -> String {
     let table = meta.table("acknowledged");
     match acknowledged {
         Some(set) => format!(
@@ -80,7 +81,7 @@ pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Opt
             job_values(job),
             quote::text(&set.to_string())
         ),
-        None => format!("DELETE FROM {table} WHERE {}", of_job(job)),
+        None => format!("DELETE FROM {table} WHERE {}", job_condition(job)),
     }
 }
 
@@ -91,7 +92,7 @@ async fn read_json<T: DeserializeOwned>(
     job: &JobId,
     table: &str,
 ) -> Result<Option<T>, Error> {
-    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table(table), of_job(job));
+    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table(table), job_condition(job));
     let Some(text) = session.first::<String>(sql).await? else {
         return Ok(None);
     };
@@ -104,7 +105,7 @@ pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
         "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} WHERE {} \
          ORDER BY ordinal",
         meta.table("copy"),
-        of_job(job)
+        job_condition(job)
     );
     type Columns = (String, String, String, u64, Option<u64>, String, String, String);
     let rows: Vec<Columns> = session.rows(sql).await?;
@@ -119,7 +120,7 @@ pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
                 rows_estimate,
                 is_done: is_copied(&state),
                 lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
-                since: GtidSet::parse(&since)
+                since: TransactionSet::parse(&since)
                     .map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.start_gtid_set"))?,
                 old_rows: parse_old_rows(&old_rows)
                     .ok_or_else(|| session.unexpected(old_rows, "a known value in copy.existing_rows"))?,
@@ -139,7 +140,7 @@ pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId,
     let sql = format!(
         "SELECT state FROM {} WHERE {} AND schema_name = {} AND table_name = {} LOCK IN SHARE MODE",
         meta.table("copy"),
-        of_job(job),
+        job_condition(job),
         quote::text(&table.schema),
         quote::text(&table.table)
     );
@@ -151,7 +152,7 @@ pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId)
     let sql = format!(
         "SELECT definition FROM {} WHERE {} ORDER BY ordinal",
         meta.table("table_definition"),
-        of_job(job)
+        job_condition(job)
     );
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
     definitions
@@ -262,7 +263,7 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
         format!(
             "DELETE FROM {} WHERE {} AND (schema_name, table_name) IN ({})",
             meta.table(of),
-            of_job(job),
+            job_condition(job),
             names.join(", ")
         )
     })
@@ -305,14 +306,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_key_and_a_key_of_one_empty_value_are_two_things() {
+    fn absent_key_differs_from_empty_key() {
         assert_eq!(parse_key(&format_key(None)), Ok(None));
         let empty = Key(vec![vec![]]);
         assert_eq!(parse_key(&format_key(Some(&empty))), Ok(Some(empty)));
     }
 
     #[test]
-    fn what_becomes_of_old_rows_comes_back_from_its_column() {
+    fn old_rows_mode_round_trips() {
         for known in [OldRows::None, OldRows::Emptied, OldRows::Dropped, OldRows::Merged] {
             assert_eq!(parse_old_rows(format_old_rows(known)), Some(known));
         }
@@ -320,13 +321,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_that_is_not_a_key_is_refused() {
+    fn malformed_cursor_is_rejected() {
         assert!(parse_key("12").is_err() && parse_key("kxy").is_err());
     }
 
     proptest! {
         #[test]
-        fn a_key_comes_back_from_its_text(values in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 1..4)) {
+        fn key_text_round_trips(values in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 1..4)) {
             let key = Key(values);
             prop_assert_eq!(parse_key(&format_key(Some(&key))), Ok(Some(key)));
         }

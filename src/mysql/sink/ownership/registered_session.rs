@@ -14,14 +14,14 @@ use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::fence::{IS_FENCED, lost};
-use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::sink::ownership::fence::{IS_FENCED, rejection_cause};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 
 /// Time allowed for the killed sessions of older owners to end. Rolling back a large transaction is estimated to take about as
 /// long as writing it. The caller retries if the time runs out.
-const CLEAR_LIMIT: Duration = Duration::from_secs(30);
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks on a session that is being killed.
-const CLEAR_PAUSE: Duration = Duration::from_millis(20);
+const CLEAR_DELAY: Duration = Duration::from_millis(20);
 
 /// Takes the user lock that identifies an apply session, and registers the session. Call it before the session is used.
 pub(crate) async fn register(
@@ -42,13 +42,13 @@ pub(crate) async fn register(
         meta.table("session"),
         job_values(job),
         meta.table("fence"),
-        of_job(job),
+        job_condition(job),
         apply.connection_id(),
         quote::text(&lock)
     );
     match control.execute(sql).await {
         Ok(_) => Ok(()),
-        Err(error) if error.server_code() == Some(1048) => Err(lost(control, meta, job, epoch).await?),
+        Err(error) if error.server_code() == Some(1048) => Err(rejection_cause(control, meta, job, epoch).await?),
         Err(error) => Err(error),
     }
 }
@@ -58,7 +58,7 @@ pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, 
     let sql = format!(
         "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id = {conn_id}",
         meta.table("session"),
-        of_job(job)
+        job_condition(job)
     );
     control.execute(sql).await.map(drop)
 }
@@ -77,14 +77,14 @@ pub(crate) enum ClearWait {
 }
 
 /// Kills the registered sessions of all epochs before `epoch`. A connection ID that another session has reused since is skipped.
-pub(super) async fn clear_older(
+pub(super) async fn kill_older(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
     epoch: Epoch,
     wait: ClearWait,
 ) -> Result<(), Error> {
-    let deadline = Instant::now() + CLEAR_LIMIT;
+    let deadline = Instant::now() + CLEAR_TIMEOUT;
     loop {
         let mut alive = older_sessions(session, meta, job, epoch).await?;
         alive.retain(|_| IS_FENCED);
@@ -102,15 +102,15 @@ pub(super) async fn clear_older(
             return Err(Error::TimedOut {
                 address: session.address().into(),
                 operation: "the request to kill the previous owner's sessions",
-                limit: CLEAR_LIMIT,
+                limit: CLEAR_TIMEOUT,
             });
         }
-        sleep(CLEAR_PAUSE).await;
+        sleep(CLEAR_DELAY).await;
     }
     let sql = format!(
         "DELETE FROM {} WHERE {} AND epoch < {epoch}",
         meta.table("session"),
-        of_job(job)
+        job_condition(job)
     );
     session.execute(sql).await.map(drop)
 }
@@ -149,7 +149,7 @@ async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: 
     let sql = format!(
         "SELECT connection_id FROM {} WHERE {} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = connection_id",
         meta.table("session"),
-        of_job(job)
+        job_condition(job)
     );
     session.rows(sql).await
 }
@@ -175,7 +175,7 @@ mod tests {
     use crate::core::ids::{Incarnation, JobName};
 
     #[test]
-    fn a_lock_name_is_never_longer_than_the_server_allows() {
+    fn lock_name_fits_server_limit() {
         let job = JobId {
             name: JobName("j".repeat(64)),
             incarnation: Incarnation(u64::MAX),

@@ -9,8 +9,8 @@ use tracing::warn;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use crate::core::job::spec::MysqlSink;
-use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -20,7 +20,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::conflict_store;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
-use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::progress_store;
 
 /// Error codes for a missing table and a missing schema.
@@ -51,7 +51,7 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    pub fn of(sink: &MysqlSink) -> Self {
+    pub fn new(sink: &MysqlSink) -> Self {
         Self {
             sink: sink.clone(),
             meta: Meta::new(&sink.meta_schema),
@@ -114,7 +114,7 @@ impl Ownership {
             "SELECT {} FROM {} WHERE {}",
             kind.column(),
             self.meta.table("verification"),
-            of_job(job)
+            job_condition(job)
         );
         let report = session.first::<Option<String>>(sql).await?;
         session.close().await;
@@ -125,7 +125,7 @@ impl Ownership {
     ///
     /// # Errors
     /// The target rejects the write.
-    pub async fn keep_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<(), Error> {
+    pub async fn save_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<(), Error> {
         let mut session = Session::connect(&self.sink.endpoint).await?;
         fence::prepare_control(&mut session).await?;
         self.meta.ensure(&mut session).await?;
@@ -136,14 +136,14 @@ impl Ownership {
              VALUES({column})",
             self.meta.table("verification"),
             self.meta.table("fence"),
-            of_job(job)
+            job_condition(job)
         );
         session.execute(sql).await?;
         session.close().await;
         Ok(())
     }
 
-    async fn shut(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
+    async fn evict(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
         let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
             return Ok(None);
         };
@@ -196,9 +196,13 @@ impl OwnershipStore for Ownership {
         let Some(mut session) = self.open().await? else {
             return Ok(TargetInspection::default());
         };
-        let sql = format!("SELECT gtid_set FROM {} WHERE {}", self.meta.table("progress"), of_job(job));
+        let sql = format!(
+            "SELECT gtid_set FROM {} WHERE {}",
+            self.meta.table("progress"),
+            job_condition(job)
+        );
         let text: Option<String> = session.first(sql).await?;
-        let executed = GtidSet::parse(&text.unwrap_or_default())
+        let executed = TransactionSet::parse(&text.unwrap_or_default())
             .map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
         let list = conflict_store::read(&mut session, &self.meta, job).await?;
         session.close().await;
@@ -228,16 +232,16 @@ impl OwnershipStore for Ownership {
             .collect())
     }
 
-    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Error> {
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(None);
         };
         fence::prepare_control(&mut session).await?;
-        let ended = self.shut(&mut session, request).await?;
+        let ended = self.evict(&mut session, request).await?;
         Ok(close_with(session, ended).await)
     }
 
-    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Error> {
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(None);
         };
@@ -252,8 +256,8 @@ impl OwnershipStore for Ownership {
         };
         fence::prepare_control(&mut session).await?;
         self.meta.ensure(&mut session).await?;
-        let is_there = fence::end_owner(&mut session, &self.meta, job).await?;
-        if is_there {
+        let exists = fence::evict_owner(&mut session, &self.meta, job).await?;
+        if exists {
             // A job whose definitions are damaged must still be purged.
             let tables = progress_store::read_tables(&mut session, &self.meta, job).await;
             for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
@@ -266,7 +270,7 @@ impl OwnershipStore for Ownership {
             session.execute(self.meta.purge_statement(job)).await?;
         }
         session.close().await;
-        Ok(is_there)
+        Ok(exists)
     }
 }
 
@@ -298,16 +302,16 @@ pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, insta
 fn rows_of(found: &FenceRow, job: &JobId) -> String {
     format!(
         "{} AND cluster_id = {} AND job_instance_id = {}",
-        of_job(job),
+        job_condition(job),
         quote::text(&found.cluster_id.0),
         quote::text(&found.instance.0)
     )
 }
 
-async fn close_with(session: Session, ended: Option<(FenceRow, Epoch)>) -> Option<EndedOwner> {
+async fn close_with(session: Session, ended: Option<(FenceRow, Epoch)>) -> Option<EvictedOwner> {
     let target_uuid = session.server_uuid().to_owned();
     session.close().await;
-    ended.map(|(before, epoch)| EndedOwner {
+    ended.map(|(before, epoch)| EvictedOwner {
         before,
         epoch,
         target_uuid,

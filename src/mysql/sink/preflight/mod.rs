@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::report::{CheckQuestion, CheckReport, SourceFacts};
+use crate::core::check::report::{CheckReport, CheckRequest, SourceFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
@@ -34,12 +34,12 @@ use crate::mysql::source::binlog::positions;
 ///
 /// # Errors
 /// Only if the connection is lost. Every other problem is reported as a finding.
-pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let (spec, source) = (&question.spec, question.source.as_ref());
     let mut report = CheckReport::default();
     let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
     report.findings.push(access::check_secret(spec, endpoint, "target"));
-    let Some(mut session) = access::enter(endpoint, "target", &mut report.findings).await else {
+    let Some(mut session) = access::connect_checked(endpoint, "target", &mut report.findings).await else {
         report.findings.push(pair::check_endpoints(spec));
         return Ok(report);
     };
@@ -65,7 +65,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: Wa
     if let Some(source) = source {
         report.findings.extend(pair::check(&mut session, spec, sink, source).await?);
         let begun = if question.is_known {
-            tables_begun(&mut session, spec).await
+            started_tables(&mut session, spec).await
         } else {
             BTreeSet::new()
         };
@@ -73,7 +73,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: Wa
         report.findings.extend(on_tables);
         let rings = rings_with(
             spec,
-            &source.own(spec),
+            &source.job_tables(spec),
             &source.upstream,
             session.server_uuid(),
             &question.guarded,
@@ -153,7 +153,7 @@ async fn target_details(
 
 /// Returns the tables for which the job already has progress, as lower-case `SOURCE TARGET`. Rows in these tables belong to
 /// the job.
-async fn tables_begun(session: &mut Session, spec: &JobSpec) -> BTreeSet<String> {
+async fn started_tables(session: &mut Session, spec: &JobSpec) -> BTreeSet<String> {
     let sql = format!(
         "SELECT LOWER(CONCAT(schema_name, '.', table_name, ' ', {TARGET_NAME})) FROM {} WHERE job = {}",
         quote::qualified(spec.sink.meta_schema(), "table_definition"),
@@ -167,9 +167,9 @@ async fn tables_begun(session: &mut Session, spec: &JobSpec) -> BTreeSet<String>
 async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &SourceFacts) -> Result<Option<Finding>, Error> {
     let Some(table) = &source.deep_cascade else { return Ok(None) };
     let mut apply = ApplySession::connect(endpoint).await?;
-    let takes_row_events = apply.takes_row_events().await;
+    let accepts_row_events = apply.accepts_row_events().await;
     apply.close().await;
-    if takes_row_events? {
+    if accepts_row_events? {
         return Ok(None);
     }
     match cascade_check::require_engine_cascades(session, table).await {

@@ -4,7 +4,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::preflight::access::{grant, unseen};
+use crate::mysql::preflight::access::{grant, inconclusive};
 use crate::mysql::preflight::settings;
 use crate::mysql::preflight::settings::{global, global_number};
 use crate::mysql::preflight::source_tables::list;
@@ -87,7 +87,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     }
     if !grants.has_global("PROCESS") {
         let hidden = "replication threads, which may write to the same tables as the job";
-        return Ok(unseen(
+        return Ok(inconclusive(
             Severity::Warn,
             ErrorCode::TargetIsReplica,
             object,
@@ -142,7 +142,7 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
             true => Finding::ok(ErrorCode::TargetEvents, object, "none is enabled"),
             false => {
                 let fix = fixes.collect::<Vec<_>>().join("; ");
-                unseen(
+                inconclusive(
                     Severity::Warn,
                     ErrorCode::TargetEvents,
                     object,

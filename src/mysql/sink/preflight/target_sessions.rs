@@ -12,7 +12,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 /// Privileges that allow killing the sessions of other accounts.
-const KILLERS: [&str; 2] = ["CONNECTION_ADMIN", "SUPER"];
+const KILL_PRIVILEGES: [&str; 2] = ["CONNECTION_ADMIN", "SUPER"];
 
 /// Checks that the account can kill the existing sessions.
 pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
@@ -26,7 +26,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
         list(&foreign),
         spec.sink.endpoint().user
     );
-    if KILLERS.iter().any(|right| grants.has_global(right)) {
+    if KILL_PRIVILEGES.iter().any(|right| grants.has_global(right)) {
         return Ok(Finding::ok(
             ErrorCode::ForeignSessions,
             object,
@@ -43,7 +43,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
         format!(
             "{}; -- also grant SYSTEM_USER if the other account has that privilege. Alternatively, stop the job before you \
              change its account",
-            grant(KILLERS[0], "*.*", grants)
+            grant(KILL_PRIVILEGES[0], "*.*", grants)
         ),
     ))
 }

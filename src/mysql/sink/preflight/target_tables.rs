@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::overlap::{self, Certainty, OverlappingTable, Own};
+use crate::core::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -13,12 +13,12 @@ use crate::core::table::fit;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::preflight::access::{refused, unseen};
+use crate::mysql::preflight::access::{inconclusive, refused};
 use crate::mysql::preflight::other_jobs;
 use crate::mysql::preflight::settings::global;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect::{self, TABLES_AT_ONCE};
+use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::require_innodb;
 use crate::mysql::suggested_sql::move_aside;
@@ -38,8 +38,8 @@ pub(super) async fn check(
     of_cluster: &[OverlappingTable],
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    let mut there = Vec::new();
-    let own = source.own(spec);
+    let mut present = Vec::new();
+    let own = source.job_tables(spec);
     let mut writers = other_jobs::on_target(session, spec, &own).await?;
     let names: Vec<TableName> = source.tables.iter().map(|table| table.target.clone()).collect();
     let found = inspect::collations(session, &names).await?;
@@ -52,7 +52,7 @@ pub(super) async fn check(
             findings.push(Finding::ok(ErrorCode::TargetTable, object, "does not exist, will be created"));
             continue;
         }
-        there.push(name);
+        present.push(name);
         let is_begun = begun.contains(&format!("{} {name}", table.source).to_lowercase());
         let may_have_rows = is_begun || is_shared(&own, begun, &writers, table);
         // A table that is added to a running job is copied, whatever the job's start position.
@@ -60,12 +60,12 @@ pub(super) async fn check(
         let must_be_empty = is_copied && !may_have_rows;
         let existing = must_be_empty.then_some(sink.existing_table);
         let finding = check_table(session, table, readable.remove(name), existing).await?;
-        findings.push(if is_begun { of_own_table(finding) } else { finding });
+        findings.push(if is_begun { for_existing_table(finding) } else { finding });
     }
     writers.extend_from_slice(of_cluster);
-    findings.extend(check_triggers(session, &there, sink.drop_triggers).await?);
-    findings.extend(check_trigger_right(source, grants));
-    findings.extend(check_children(session, &there, grants).await?);
+    findings.extend(check_triggers(session, &present, sink.drop_triggers).await?);
+    findings.extend(check_trigger_privilege(source, grants));
+    findings.extend(check_children(session, &present, grants).await?);
     findings.extend(overlap::findings(&own, &writers));
     findings.extend(check_key_rule(session, source).await?);
     Ok(findings)
@@ -99,7 +99,7 @@ async fn check_table(
         .map(|schema| differences(table, schema, &needed))
         .unwrap_or_default();
     if existing == Some(ExistingTable::Drop) {
-        return thrown_away(
+        return data_loss_warning(
             session,
             name,
             object,
@@ -127,7 +127,9 @@ async fn check_table(
     {
         match existing {
             ExistingTable::Empty | ExistingTable::Drop => {}
-            ExistingTable::Truncate => return thrown_away(session, name, object, "they will be deleted before the copy").await,
+            ExistingTable::Truncate => {
+                return data_loss_warning(session, name, object, "they will be deleted before the copy").await;
+            }
             ExistingTable::Merge if !table.has_key => {
                 let (found, expected) = (
                     "existing rows and no key",
@@ -144,7 +146,7 @@ async fn check_table(
                 ));
             }
             ExistingTable::Merge => {
-                return thrown_away(
+                return data_loss_warning(
                     session,
                     name,
                     object,
@@ -170,7 +172,7 @@ async fn check_table(
 }
 
 /// Returns a warning that describes what the job is configured to do with the table's existing rows.
-async fn thrown_away(session: &mut Session, name: &TableName, object: String, consequence: &str) -> Result<Finding, Error> {
+async fn data_loss_warning(session: &mut Session, name: &TableName, object: String, consequence: &str) -> Result<Finding, Error> {
     let estimate = inspect::row_estimates(session, std::slice::from_ref(name)).await?;
     let rows = match estimate.first().copied().flatten() {
         Some(estimate) if estimate > COUNTED_ROWS_MAX => format!("about {estimate}"),
@@ -196,7 +198,7 @@ async fn thrown_away(session: &mut Session, name: &TableName, object: String, co
 
 /// Adjusts a finding for a table that the job already writes to. Such a table may have a different definition, because it is
 /// recreated when its replicated columns change.
-fn of_own_table(finding: Finding) -> Finding {
+fn for_existing_table(finding: Finding) -> Finding {
     if finding.severity < Severity::Fail {
         return finding;
     }
@@ -213,10 +215,10 @@ fn of_own_table(finding: Finding) -> Finding {
 /// Returns whether other writers may have rows in the table. That is the case if the job declares the table as shared, if the job
 /// maps another source table to it, or if another job writes to it. A separate check for overlapping jobs reports whether that is
 /// allowed.
-fn is_shared(own: &[Own], begun: &BTreeSet<String>, writers: &[OverlappingTable], table: &TableFacts) -> bool {
-    let is_merged = |own: &Own| own.source == table.source && own.is_merged;
+fn is_shared(own: &[JobTableInfo], begun: &BTreeSet<String>, writers: &[OverlappingTable], table: &TableFacts) -> bool {
+    let is_merged = |own: &JobTableInfo| own.source == table.source && own.is_merged;
     let target = table.target.to_string().to_lowercase();
-    let has_rows_there = |own: &Own| begun.contains(&format!("{} {target}", own.source).to_lowercase());
+    let has_rows_there = |own: &JobTableInfo| begun.contains(&format!("{} {target}", own.source).to_lowercase());
     let writes = |writer: &OverlappingTable| writer.certainty == Certainty::Writes && writer.target.to_lowercase() == target;
     own.iter().any(|own| is_merged(own) || has_rows_there(own)) || writers.iter().any(writes)
 }
@@ -244,10 +246,10 @@ fn any_of(names: &[&TableName], schema: &str, table: &str) -> String {
 
 /// Checks for triggers on the target. Changes made by the source's triggers are replicated as rows, so a trigger on the target
 /// would repeat those changes.
-async fn check_triggers(session: &mut Session, there: &[&TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
+async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
     let object = "triggers on the target";
     let mut found = Vec::new();
-    for some in there.chunks(TABLES_AT_ONCE) {
+    for some in present.chunks(TABLES_PER_BATCH) {
         let sql = format!(
             "SELECT EVENT_OBJECT_SCHEMA, TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {}",
             any_of(some, "EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE")
@@ -288,12 +290,12 @@ async fn check_triggers(session: &mut Session, there: &[&TableName], are_dropped
 
 /// Checks the TRIGGER privilege. The job keeps checking for triggers while it runs, so it also needs the privilege on tables that
 /// do not exist yet.
-fn check_trigger_right(source: &SourceFacts, grants: &Grants) -> Option<Finding> {
+fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Finding> {
     let tables: Vec<TableName> = source.tables.iter().map(|table| table.target.clone()).collect();
-    let fix = grants.lacking(&["TRIGGER"], &tables)?;
+    let fix = grants.missing_grants(&["TRIGGER"], &tables)?;
     let hidden = "triggers, because a trigger on the target would duplicate the rows that are replicated from the source's \
         triggers";
-    Some(unseen(
+    Some(inconclusive(
         Severity::Fail,
         ErrorCode::TargetTriggers,
         "triggers on the target",
@@ -304,17 +306,17 @@ fn check_trigger_right(source: &SourceFacts, grants: &Grants) -> Option<Finding>
 
 /// Checks for tables outside the job that have foreign keys to the job's tables. The job neither checks these foreign keys nor
 /// performs their cascades.
-async fn check_children(session: &mut Session, there: &[&TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
+async fn check_children(session: &mut Session, present: &[&TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
     let object = "foreign keys on the target";
     let mut found = Vec::new();
-    for some in there.chunks(TABLES_AT_ONCE) {
+    for some in present.chunks(TABLES_PER_BATCH) {
         let sql = format!(
             "SELECT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE {}",
             any_of(some, "UNIQUE_CONSTRAINT_SCHEMA", "REFERENCED_TABLE_NAME")
         );
         let children = session.rows::<(String, String)>(sql).await?;
         let is_outside =
-            |(schema, table): &(String, String)| !there.iter().any(|known| known.schema == *schema && known.table == *table);
+            |(schema, table): &(String, String)| !present.iter().any(|known| known.schema == *schema && known.table == *table);
         found.extend(children.into_iter().filter(is_outside));
     }
     if found.is_empty() {

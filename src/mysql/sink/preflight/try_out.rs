@@ -16,19 +16,19 @@ use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::definition;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::way_out;
+use crate::mysql::error_fix::suggested_fix;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::grant;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::try_out::{Answers, Refused, try_out};
+use crate::mysql::sink::ddl::try_out::{DryRunResult, RejectedTable, dry_run};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::create::zoned_columns;
 
 /// Time allowed for creating tables. Dropping them takes about as long, and the whole check of the target may take 12 s
 /// (`actors::requests::check`).
-const TIME_MAX: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Privileges that `try_out` needs on the scratch schema.
 const SCRATCH_PRIVILEGES: &str = "CREATE, ALTER, INDEX, DROP, REFERENCES";
@@ -41,9 +41,13 @@ pub(super) async fn check(
     grants: &Grants,
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    findings.extend(zoned(&source.tables));
-    let there = tables_there(session, &source.tables).await?;
-    let missing: Vec<&TableFacts> = source.tables.iter().filter(|table| !there.contains(&table.target)).collect();
+    findings.extend(check_time_zones(&source.tables));
+    let present = existing_tables(session, &source.tables).await?;
+    let missing: Vec<&TableFacts> = source
+        .tables
+        .iter()
+        .filter(|table| !present.contains(&table.target))
+        .collect();
     if missing.is_empty() {
         findings.push(Finding::ok(
             ErrorCode::DefinitionRejected,
@@ -52,11 +56,11 @@ pub(super) async fn check(
         ));
         return Ok(findings);
     }
-    findings.extend(check_rights(&missing, grants));
+    findings.extend(check_privileges(&missing, grants));
     findings.extend(check_names(session, &missing).await?);
     let schemas: Vec<TableSchema> = missing.iter().filter_map(|table| schema_of(table)).collect();
     let meta = Meta::new(spec.sink.meta_schema());
-    match try_out(spec.sink.endpoint(), &meta, &schemas, TIME_MAX).await {
+    match dry_run(spec.sink.endpoint(), &meta, &schemas, TIMEOUT).await {
         Ok(mut answers) => {
             // Count the tables whose definitions were too long to send to this peer as untried.
             answers.untried += missing.len() - schemas.len();
@@ -70,7 +74,7 @@ pub(super) async fn check(
 
 const OBJECT: &str = "definitions on the target";
 
-fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec<Finding> {
+fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -> Vec<Finding> {
     let mut findings: Vec<Finding> = answers
         .refused
         .iter()
@@ -99,11 +103,11 @@ fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec
     findings
 }
 
-fn refusal(refused: &Refused, name: &TableName) -> Finding {
+fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
     let (mut found, fix) = match &refused.error {
         Error::Server { code, message, .. } => (
             redactable!("error {code}: {}", message),
-            message.map(|message| way_out(*code, message, Some(name))),
+            message.map(|message| suggested_fix(*code, message, Some(name))),
         ),
         other => (other.message(), other.fix()),
     };
@@ -150,21 +154,21 @@ fn schema_of(table: &TableFacts) -> Option<TableSchema> {
 }
 
 /// Returns the tables that already exist in the job's target schemas. Uses one query per schema, not per table.
-async fn tables_there(session: &mut Session, tables: &[TableFacts]) -> Result<BTreeSet<TableName>, Error> {
+async fn existing_tables(session: &mut Session, tables: &[TableFacts]) -> Result<BTreeSet<TableName>, Error> {
     let schemas: BTreeSet<&str> = tables.iter().map(|table| table.target.schema.as_str()).collect();
-    let mut there = BTreeSet::new();
+    let mut present = BTreeSet::new();
     for schema in schemas {
         let sql = format!(
             "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
             quote::text(schema)
         );
         let names = session.rows::<String>(sql).await?;
-        there.extend(names.into_iter().map(|table| TableName {
+        present.extend(names.into_iter().map(|table| TableName {
             schema: schema.to_owned(),
             table,
         }));
     }
-    Ok(there)
+    Ok(present)
 }
 
 /// The parents of a table's foreign keys, on the target.
@@ -178,7 +182,7 @@ fn parents(table: &TableFacts) -> impl Iterator<Item = TableName> + '_ {
 
 /// Checks the privileges on the job's target schemas, because creating the trial tables tests only the privileges on the scratch
 /// schema.
-fn check_rights(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
+fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
     let lacking = |privilege: &'static str, tables: &mut dyn Iterator<Item = TableName>| {
         let lacking: BTreeSet<TableName> = tables.filter(|table| !grants.has_on_table(privilege, table)).collect();
         let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
@@ -262,11 +266,11 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
 /// Warns about expressions that depend on the time zone. The text of a TIMESTAMP depends on the session's time zone, and the job
 /// writes in UTC. A CHECK constraint may therefore reject a row on the target (`tables::zoned_checks`), and generated values may
 /// differ.
-fn zoned(tables: &[TableFacts]) -> Vec<Finding> {
+fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
     let (mut checks, mut columns, mut enforced, mut plain) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for table in tables {
         let definition = table.definition.as_deref().unwrap_or_default();
-        for one in definition::speaking_of(definition, &zoned_columns(&table.columns)) {
+        for one in definition::dependent_expressions(definition, &zoned_columns(&table.columns)) {
             if one.is_check {
                 checks.push(format!("`{}` of {}", one.name, table.target));
                 let (table, check) = (quote::table(&table.target), quote::identifier(&one.name));

@@ -11,7 +11,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::FAILING_EXPRESSION;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::progress_commit::{COMMIT_LIMIT, expecting, guard_statement};
+use crate::mysql::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
 use crate::mysql::sink::rows::load_data;
 use crate::mysql::sink::rows::packet::{Packet, PacketError};
 use crate::mysql::sink::rows::row_events::{format_description, is_row_event};
@@ -25,7 +25,7 @@ const PACKET_BYTES: usize = 1 << 20;
 /// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
 const PACKET_STATEMENTS_MAX: usize = 16;
 /// Longest wait for the replies to a packet of row statements (guess; each lock wait times out after 2 s).
-pub(super) const ROWS_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
 const EMPTY_ROWS: u64 = 50_000;
 /// The settings of a session that writes rows. Autocommit is off, so that rows are committed only together with the job's
@@ -76,9 +76,9 @@ pub struct ApplySession {
     session: Session,
     packet_bytes_max: usize,
     /// Whether the server accepts row events on this session; `None` if not yet tested.
-    takes_row_events: Option<bool>,
+    accepts_row_events: Option<bool>,
     /// Whether the server accepts LOAD DATA LOCAL on this session; `None` if not yet tested.
-    takes_load_data: Option<bool>,
+    accepts_load_data: Option<bool>,
 }
 
 /// Why a group was not committed; it was rolled back unless the connection is gone.
@@ -106,14 +106,6 @@ impl GroupFailure {
     };
 
     /// Returns the underlying error; `None` for a wrong count.
-    pub fn into_error(self) -> Option<Error> {
-        match self {
-            Self::Commit(error) | Self::Other(error) => Some(error),
-            Self::Statement { error, .. } => error,
-        }
-    }
-
-    /// Returns the underlying error; `None` for a wrong count.
     pub fn error(&self) -> Option<&Error> {
         match self {
             Self::Commit(error) | Self::Other(error) => Some(error),
@@ -124,7 +116,7 @@ impl GroupFailure {
 
 /// Returns whether a statement must be sent in its own packet. This applies to row events, and to statements that affect an
 /// unknown number of rows, because those may take as long as all other statements together.
-fn is_alone(statement: &CheckedStatement) -> bool {
+fn needs_own_packet(statement: &CheckedStatement) -> bool {
     is_row_event(statement) || (statement.expected == ANY_COUNT && statement.key.is_none())
 }
 
@@ -152,8 +144,8 @@ impl ApplySession {
         Ok(Self {
             session,
             packet_bytes_max,
-            takes_row_events: None,
-            takes_load_data: None,
+            accepts_row_events: None,
+            accepts_load_data: None,
         })
     }
 
@@ -171,8 +163,8 @@ impl ApplySession {
 
     /// Returns whether the server accepts row events on this session. The account needs `REPLICATION_APPLIER`, and the server
     /// must not be configured to skip replication errors. Call it between two transactions.
-    pub async fn takes_row_events(&mut self) -> Result<bool, Error> {
-        if let Some(known) = self.takes_row_events {
+    pub async fn accepts_row_events(&mut self) -> Result<bool, Error> {
+        if let Some(known) = self.accepts_row_events {
             return Ok(known);
         }
         // If the server skips an error, it silently abandons the event, and the event's remaining rows would be lost.
@@ -181,7 +173,7 @@ impl ApplySession {
             .iter()
             .any(|(_, errors)| !matches!(errors.as_str(), "OFF" | "STRICT" | ""))
         {
-            self.takes_row_events = Some(false);
+            self.accepts_row_events = Some(false);
             return Ok(false);
         }
         // The following settings cannot be changed inside a transaction, and the query above began one.
@@ -199,16 +191,16 @@ impl ApplySession {
         if is_taken {
             self.session.execute(reset).await?;
         }
-        self.takes_row_events = Some(is_taken);
+        self.accepts_row_events = Some(is_taken);
         Ok(is_taken)
     }
 
-    pub async fn takes_load_data(&mut self) -> Result<bool, Error> {
-        if let Some(known) = self.takes_load_data {
+    pub async fn accepts_load_data(&mut self) -> Result<bool, Error> {
+        if let Some(known) = self.accepts_load_data {
             return Ok(known);
         }
         let is_taken = load_data::is_allowed(&mut self.session).await?;
-        self.takes_load_data = Some(is_taken);
+        self.accepts_load_data = Some(is_taken);
         Ok(is_taken)
     }
 
@@ -229,8 +221,8 @@ impl ApplySession {
     ) -> Result<(), GroupFailure> {
         let bytes: usize = statements.iter().map(|statement| statement.sql.len()).sum();
         let is_small = bytes <= self.limits().bytes / 2 && statements.len() <= PACKET_STATEMENTS_MAX;
-        let outcome = if is_small && !statements.iter().any(is_alone) {
-            let outcome = self.commit_at_once(statements, inside, progress).await;
+        let outcome = if is_small && !statements.iter().any(needs_own_packet) {
+            let outcome = self.commit_in_one_packet(statements, inside, progress).await;
             self.with_settings_restored(statements, outcome).await
         } else {
             match self.execute(statements).await {
@@ -238,7 +230,7 @@ impl ApplySession {
                 Err(failure) => Err(failure),
             }
         };
-        self.settle(outcome).await
+        self.rollback_on_error(outcome).await
     }
 
     /// Runs the origin mark `mark`, if any, and then passes the statements to `execute`.
@@ -280,7 +272,7 @@ impl ApplySession {
             let mut packet = Packet::default();
             let mut to = from;
             while to < statements.len() && to - from < PACKET_STATEMENTS_MAX {
-                let is_next_alone = is_alone(&statements[to]) || is_alone(&statements[from]);
+                let is_next_alone = needs_own_packet(&statements[to]) || needs_own_packet(&statements[from]);
                 if !packet.is_empty() && (is_next_alone || packet.bytes() + statements[to].sql.len() > self.limits().bytes) {
                     break;
                 }
@@ -289,7 +281,7 @@ impl ApplySession {
             }
             self.check_size(&packet, &statements[from]).map_err(GroupFailure::Other)?;
             let counts = packet
-                .run(&mut self.session, "row changes", ROWS_LIMIT)
+                .run(&mut self.session, "row changes", ROWS_TIMEOUT)
                 .await
                 .map_err(|failed| GroupFailure::Statement {
                     at: from + failed.statement,
@@ -322,7 +314,7 @@ impl ApplySession {
             self.session.execute(sql).await.map_err(GroupFailure::Other)?;
         }
         let failed = |error, found| GroupFailure::Statement { at, error, found };
-        let counts = packet.run(&mut self.session, "row changes", ROWS_LIMIT).await;
+        let counts = packet.run(&mut self.session, "row changes", ROWS_TIMEOUT).await;
         let count = counts.map_err(|PacketError { error, .. }| failed(Some(error), None))?[0];
         if statement.expected != ANY_COUNT && count != statement.expected {
             return Err(failed(None, Some(count)));
@@ -334,7 +326,7 @@ impl ApplySession {
     }
 
     /// Deletes all rows of a table inside an open transaction, in steps small enough not to time out.
-    pub async fn empty(&mut self, quoted_table: &str) -> Result<(), Error> {
+    pub async fn delete_all(&mut self, quoted_table: &str) -> Result<(), Error> {
         let sql = format!("DELETE FROM {quoted_table} LIMIT {EMPTY_ROWS}");
         while self.session.execute(&sql).await? == EMPTY_ROWS {}
         Ok(())
@@ -349,7 +341,7 @@ impl ApplySession {
         packet.push(progress);
         packet.push("COMMIT");
         packet
-            .run(&mut self.session, "the commit of a group", COMMIT_LIMIT)
+            .run(&mut self.session, "the commit of a group", COMMIT_TIMEOUT)
             .await
             .map(drop)
             .map_err(|failed| {
@@ -365,7 +357,7 @@ impl ApplySession {
         self.session.execute("ROLLBACK").await.map(drop)
     }
 
-    async fn commit_at_once(
+    async fn commit_in_one_packet(
         &mut self,
         statements: &[CheckedStatement],
         inside: &[String],
@@ -391,7 +383,7 @@ impl ApplySession {
             roles.push(Role::Frame);
         }
         match folded {
-            Some(last) => packet.push(&expecting(progress, last.expected, self.session.flavor())),
+            Some(last) => packet.push(&with_row_count_check(progress, last.expected, self.session.flavor())),
             None => packet.push(progress),
         };
         packet.push("COMMIT");
@@ -399,7 +391,7 @@ impl ApplySession {
         if let Some(first) = statements.first() {
             self.check_size(&packet, first).map_err(GroupFailure::Other)?;
         }
-        let outcome = packet.run(&mut self.session, "a group", COMMIT_LIMIT).await;
+        let outcome = packet.run(&mut self.session, "a group", COMMIT_TIMEOUT).await;
         outcome
             .map(drop)
             .map_err(|PacketError { statement, error }| match roles.get(statement) {
@@ -427,7 +419,7 @@ impl ApplySession {
     }
 
     /// Rolls back the transaction if the outcome is a failure, so that a failed transaction never stays open.
-    pub(crate) async fn settle<T>(&mut self, outcome: Result<T, GroupFailure>) -> Result<T, GroupFailure> {
+    pub(crate) async fn rollback_on_error<T>(&mut self, outcome: Result<T, GroupFailure>) -> Result<T, GroupFailure> {
         let failure = match outcome {
             Ok(done) => return Ok(done),
             Err(failure) => failure,

@@ -6,7 +6,7 @@
 use crate::core::stream::item::Chunk;
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
-use crate::mysql::sink::rows::load_data::{self, LOAD_BYTES, Loaded};
+use crate::mysql::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::mysql::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
 use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable};
 
@@ -30,12 +30,12 @@ pub(crate) async fn write(
 ) -> Result<LoadOutcome, GroupFailure> {
     let mut load_outcome = LoadOutcome::Fine;
     if table.needs_row_events() || table.prefers_row_events() {
-        if !session.takes_row_events().await.map_err(GroupFailure::Other)? {
+        if !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
             return Err(GroupFailure::NEEDS_REPLAY);
         }
     } else if table.is_loadable
         && let Some(statement) = load_data::statement(&table.sql)
-        && session.takes_load_data().await.map_err(GroupFailure::Other)?
+        && session.accepts_load_data().await.map_err(GroupFailure::Other)?
     {
         session.execute_marked(mark, &[]).await?;
         match load(session, &table.sql, chunk, &statement).await {
@@ -63,7 +63,7 @@ async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, state
             load_data::push_row(&mut text, table, &chunk.rows[at], &mut values)?;
             at += 1;
         }
-        let expected = Loaded {
+        let expected = LoadResult {
             rows: (at - from) as u64,
             warnings: 0,
         };

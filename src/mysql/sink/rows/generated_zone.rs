@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Row};
-use crate::core::table::definition::{definition_lines, quoted, speaking_of};
+use crate::core::table::definition::{definition_lines, dependent_expressions, quoted};
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::statement::DISJUNCTS_MAX;
@@ -38,7 +38,7 @@ pub(crate) struct GeneratedZone {
 impl GeneratedZone {
     /// Returns `None` if no stored column depends on the time zone. Also returns `None` if an indexed virtual column depends on
     /// it, because that column's index entries can be found only in the time zone in which they were written.
-    pub(crate) fn of(table: &GroupTable) -> Option<Self> {
+    pub(crate) fn new(table: &GroupTable) -> Option<Self> {
         let schema = &table.schema;
         let lines = definition_lines(&schema.create_sql);
         let is_listed = |name: &str, kind: &str| {
@@ -46,7 +46,7 @@ impl GeneratedZone {
             keys.any(|line| line.contains(kind) && line.contains(&quoted(name)))
         };
         let (mut columns, mut is_in_key) = (Vec::new(), false);
-        for found in speaking_of(&schema.create_sql, &zoned_columns(&schema.columns)) {
+        for found in dependent_expressions(&schema.create_sql, &zoned_columns(&schema.columns)) {
             let head = format!("  {} ", quoted(&found.name));
             match lines.iter().find(|line| !found.is_check && line.starts_with(&head)) {
                 Some(line) if line.contains(") STORED") => {
@@ -122,7 +122,13 @@ impl GeneratedZone {
         // exist, because a later cascade may have deleted them or changed their keys. Rows of a keyless table also go into
         // `earlier`, because duplicates make their count unpredictable.
         let has_key = sql.table().schema.key.is_some();
-        let identity = |row: &Row| if has_key { sql.key_condition(row) } else { sql.exactly(row) };
+        let identity = |row: &Row| {
+            if has_key {
+                sql.key_condition(row)
+            } else {
+                sql.exact_condition(row)
+            }
+        };
         let (mut present, mut earlier) = (BTreeMap::<String, &Row>::new(), BTreeMap::new());
         for row in effect.updates.iter().map(|(_, after)| after).chain(&effect.inserts) {
             present.insert(identity(row)?, row);
@@ -168,7 +174,7 @@ impl GeneratedZone {
     /// Returns the condition that the generated columns have the values of `row`.
     fn equality(&self, sql: &TableSql, row: &Row) -> Result<String, Error> {
         let mut condition = String::from("TRUE");
-        sql.each(row, &self.columns, "", &mut condition, |condition, at, raw| {
+        sql.write_columns(row, &self.columns, "", &mut condition, |condition, at, raw| {
             // Do not compare NULL, because it may be a placeholder for a value that a minimal image omits.
             if raw.is_none() {
                 return Ok(());

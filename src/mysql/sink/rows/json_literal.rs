@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use crate::core::json::text::letters;
+use crate::core::json::text::type_codes;
 use crate::core::json::tree::JsonTree;
 use crate::core::row::value::ValueError;
 use crate::mysql::canonical::json_types;
@@ -59,7 +59,7 @@ pub(crate) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
 pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8], flavor: Flavor) -> Result<(), ValueError> {
     let _ = write!(sql, "(CAST(CAST({quoted_name} AS CHAR) AS BINARY) <=> CAST(CAST(");
     push(sql, raw)?;
-    let letters = letters(&JsonTree::decode(raw)?);
+    let letters = type_codes(&JsonTree::decode(raw)?);
     let types = json_types(quoted_name, flavor);
     let _ = write!(sql, " AS CHAR) AS BINARY) AND COALESCE(({types}), '') = '{letters}')");
     Ok(())
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_that_text_loses_is_made_where_it_stands() {
+    fn typed_scalars_become_sql_expressions() {
         let date = JsonTree::Opaque {
             kind: column_type::DATE,
             bytes: ((2024_i64 * 13 + 2) << 5 | 29).wrapping_shl(41).to_le_bytes().to_vec(),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_double_that_some_servers_misread_in_json_text_is_written_as_sql() {
+    fn inexact_double_is_written_as_sql() {
         let array = |double| sql(&JsonTree::Array(vec![JsonTree::Double(double)]));
         assert_eq!(array(0.424_519_189_142_513_96), "JSON_ARRAY(4.2451918914251396e-1)");
         assert_eq!(array(7.547_717_122_080_9e15), "CAST('[7.5477171220809e15]' AS JSON)");
@@ -287,14 +287,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_time_is_written_for_both_ways_in_which_servers_store_it() {
+    fn long_time_supports_both_storage_formats() {
         assert_eq!(time("-31:59:59.000000"), "TIME'-31:59:59.000000'");
         assert!(time("-50:01:02.000003").ends_with("TIME'-50:01:02.000003', TIME'-66:01:02.000003')"));
         assert!(time("631:00:00.000000").contains("cannot store"));
     }
 
     #[test]
-    fn a_type_nothing_makes_is_an_error_and_not_another_type() {
+    fn unsupported_opaque_type_is_error() {
         let tree = JsonTree::Opaque {
             kind: 242,
             bytes: vec![0; 4],

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_float_is_written_as_the_double_it_is() {
+    fn float_is_written_as_exact_double() {
         assert_eq!(
             literal(ColumnKind::Float, None, &0.1f32.to_le_bytes()),
             "1.0000000149011612e-1"
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zero_is_found_by_its_sign_too() {
+    fn exact_match_distinguishes_negative_zero() {
         let exact = |raw: &[u8]| {
             let mut sql = String::new();
             push_exact_match(
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_a_quote_or_backslash_could_end_becomes_hex() {
+    fn text_with_quote_or_backslash_becomes_hex() {
         let kind = || ColumnKind::VarChar { bytes_max: 40 };
         assert_eq!(literal(kind(), Some("utf8mb4"), b"plain"), "'plain'");
         assert_eq!(literal(kind(), Some("utf8mb4"), b"it's"), "_utf8mb4 x'69742773'");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_become_the_right_date() {
+    fn formats_timestamp_as_date() {
         let text = |seconds| date_time(DateTimeValue::from_timestamp(seconds, 0), 0);
         assert_eq!(text(0), "0000-00-00 00:00:00");
         assert_eq!(text(1), "1970-01-01 00:00:01");

@@ -17,7 +17,7 @@ use crate::core::row::value::{Value, ValueError};
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::sink::rows::apply_session::ROWS_LIMIT;
+use crate::mysql::sink::rows::apply_session::ROWS_TIMEOUT;
 use crate::mysql::sink::rows::literal;
 use crate::mysql::sink::rows::statement::TableSql;
 
@@ -29,7 +29,7 @@ const PACKET_BYTES: usize = 256 << 10;
 
 /// What the server did with the rows of one statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadResult {
     pub rows: u64,
     /// The number of warnings. Each rejected row causes a warning.
     pub warnings: u16,
@@ -149,8 +149,8 @@ pub(crate) async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The server refuses it (nothing was written), or the connection is gone.
-pub(crate) async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<Loaded, Error> {
-    let loading = session.within(ROWS_LIMIT, "rows of the copy", async |conn| {
+pub(crate) async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<LoadResult, Error> {
+    let loading = session.with_timeout(ROWS_TIMEOUT, "rows of the copy", async |conn| {
         let mut rest = Bytes::from(text);
         let mut packets = Vec::with_capacity(rest.len().div_ceil(PACKET_BYTES));
         while !rest.is_empty() {
@@ -158,7 +158,7 @@ pub(crate) async fn load(session: &mut Session, statement: &str, text: Vec<u8>) 
         }
         conn.set_infile_handler(async move { Ok(stream::iter(packets).boxed()) });
         conn.query_drop(statement).await?;
-        Ok(Loaded {
+        Ok(LoadResult {
             rows: conn.affected_rows(),
             warnings: conn.get_warnings(),
         })
@@ -171,14 +171,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_end_a_value_or_begin_an_escape_is_escaped() {
+    fn escapes_delimiters_and_backslashes() {
         let mut text = Vec::new();
         push_escaped(&mut text, b"a\tb\nc\\d\0e\r'\"N");
         assert_eq!(text, b"a\\\tb\\\nc\\\\d\\0e\r'\"N");
     }
 
     #[test]
-    fn nothing_is_not_the_letter_that_stands_for_it() {
+    fn null_differs_from_literal_n() {
         let column = Column {
             charset: Some("utf8mb4".into()),
             ..Column::new("c", ColumnKind::VarChar { bytes_max: 10 })
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_year_nought_has_four_digits() {
+    fn year_zero_has_four_digits() {
         let column = Column::new("c", ColumnKind::Year);
         let mut text = Vec::new();
         push(&mut text, &column, Some(&[0])).unwrap();

@@ -53,7 +53,7 @@ impl Packet {
     ) -> Result<Vec<u64>, PacketError> {
         let mut counts = Vec::with_capacity(self.statements);
         let outcome = session
-            .within(limit, operation, async |conn| {
+            .with_timeout(limit, operation, async |conn| {
                 let mut answers = conn.query_iter(self.sql.as_str()).await?;
                 loop {
                     let affected = answers.affected_rows();

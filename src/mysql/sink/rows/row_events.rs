@@ -115,7 +115,7 @@ type Columns = (Option<Bytes>, Option<Bytes>);
 
 impl RowEvents {
     /// Prepares a table that has the same columns on both sides; `None` if its rows cannot be sent as events.
-    pub fn of(sql: &Arc<TableSql>) -> Option<Self> {
+    pub fn new(sql: &Arc<TableSql>) -> Option<Self> {
         Self::for_columns(sql, &sql.table().schema.columns)
     }
 
@@ -160,7 +160,7 @@ impl RowEvents {
         Some(Self {
             sql: Arc::clone(sql),
             zone: may_change_zone
-                .then(|| GeneratedZone::of(sql.table()))
+                .then(|| GeneratedZone::new(sql.table()))
                 .flatten()
                 .map(Arc::new),
             map: table_map(schema, found)?,
@@ -212,7 +212,7 @@ impl RowEvents {
 
     /// Returns whether this table's changes can be folded into a net effect and sent as events even if their row images are
     /// partial.
-    pub fn takes_images(&self) -> bool {
+    pub fn accepts_images(&self) -> bool {
         let schema = &self.sql.table().schema;
         self.are_preferred() && schema.key.is_some() && !schema.has_secondary_unique
     }
@@ -223,7 +223,7 @@ impl RowEvents {
     /// A row does not match the table's definition.
     pub fn statements(&self, effect: &TableEffect, limits: StatementLimits) -> Result<Option<Vec<CheckedStatement>>, Error> {
         let effect = self.sql.without_swaps(effect)?;
-        let mut packing = Packing::new(self, limits);
+        let mut packing = EventPacker::new(self, limits);
         let (old, new) = (Some(self.findable.clone()), Some(self.settable.clone()));
         let (delete, update, insert) = ((old.clone(), None), (old, new.clone()), (None, new));
         let mut is_packed = true;
@@ -255,10 +255,10 @@ impl RowEvents {
         limits: StatementLimits,
         check: RowCheck,
     ) -> Result<Vec<CheckedStatement>, Error> {
-        let mut packing = Packing::new(self, limits);
+        let mut packing = EventPacker::new(self, limits);
         for change in changes {
             let cascades = matches!(change, Change::Cascade(_));
-            let columns = match cascades || (is_wanted && self.suits(change, check)) {
+            let columns = match cascades || (is_wanted && self.prefers_event(change, check)) {
                 true => self.columns_of(change)?,
                 false => None,
             };
@@ -284,7 +284,7 @@ impl RowEvents {
     }
 
     /// Returns whether a change that does not cascade is better sent as an event.
-    fn suits(&self, change: &Change, check: RowCheck) -> bool {
+    fn prefers_event(&self, change: &Change, check: RowCheck) -> bool {
         let (table, is_partial) = (self.table(), matches!(change, Change::Partial { .. }));
         let has_json = || (0..self.columns()).any(|at| table.layout.is_json(at));
         match table.schema.key {
@@ -364,7 +364,7 @@ impl RowEvents {
 
     /// Packs the changes that have partial images. Rows with the same columns are packed together, because an event has one
     /// column bitmap for all its rows.
-    fn partials(&self, effect: &TableEffect, packing: &mut Packing<'_>) -> Result<bool, Error> {
+    fn partials(&self, effect: &TableEffect, packing: &mut EventPacker<'_>) -> Result<bool, Error> {
         fn bitmaps((before, after): &(PartialRow, Option<PartialRow>)) -> (&Bytes, Option<&Bytes>) {
             (&before.present, after.as_ref().map(|after| &after.present))
         }
@@ -391,7 +391,7 @@ fn is_functional_index(line: &str) -> bool {
 }
 
 /// Puts rows into events and events into statements.
-struct Packing<'a> {
+struct EventPacker<'a> {
     of: &'a RowEvents,
     bytes_max: usize,
     statements: Vec<CheckedStatement>,
@@ -405,7 +405,7 @@ struct Packing<'a> {
     images: Vec<u8>,
 }
 
-impl<'a> Packing<'a> {
+impl<'a> EventPacker<'a> {
     fn new(of: &'a RowEvents, limits: StatementLimits) -> Self {
         Self {
             of,
@@ -451,7 +451,7 @@ impl<'a> Packing<'a> {
             .into_iter()
             .flatten()
         {
-            let pushed = table.layout.push_some(&row.0, present, &mut images);
+            let pushed = table.layout.push_partial(&row.0, present, &mut images);
             pushed.map_err(|error| self.of.sql.bad_row(error.to_string()))?;
         }
         let is_packed = self.push(columns, &[&images]);
@@ -620,14 +620,14 @@ mod tests {
 
     fn row_events() -> RowEvents {
         let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table_with_key()))));
-        RowEvents::of(&sql).expect("integers go this way")
+        RowEvents::new(&sql).expect("integers go this way")
     }
 
     /// Returns the statements that insert three rows, with at most `rows` rows per statement.
     fn events(rows: usize) -> Option<Vec<CheckedStatement>> {
         let events = row_events();
         let inserts = vec![row(1, 1), row(2, 2), row(3, 3)];
-        let head = Packing::new(&events, LIMITS).head_bytes();
+        let head = EventPacker::new(&events, LIMITS).head_bytes();
         let bytes = (head + rows * inserts[0].0.len()).div_ceil(3) * 4;
         let effect = TableEffect {
             inserts,
@@ -642,7 +642,7 @@ mod tests {
     /// Kinds and lengths of the events of one statement.
     fn kinds(effect: &TableEffect) -> Vec<(u8, usize)> {
         let events = row_events();
-        let mut packing = Packing::new(&events, LIMITS);
+        let mut packing = EventPacker::new(&events, LIMITS);
         let all = bitmap(2, |_| true);
         for row in &effect.deletes {
             assert!(packing.push(&(Some(all.clone()), None), &[&row.0]));
@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_with_the_same_columns_share_an_event_and_hold_only_those() {
+    fn rows_with_same_columns_share_event() {
         let image = |present: u8, value| PartialRow {
             row: row(value, value),
             present: vec![present].into(),
@@ -691,14 +691,14 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_cut_into_statements_that_fit_and_a_row_that_does_not_fit_goes_another_way() {
+    fn splits_statements_and_declines_oversized_row() {
         let count = |rows| events(rows).map(|statements| statements.len());
         assert_eq!([0, 1, 2, 3].map(count), [None, Some(3), Some(2), Some(1)]);
         assert!(events(2).expect("they fit").iter().all(is_row_event));
     }
 
     #[test]
-    fn a_wider_table_takes_a_cascade_unless_it_changes_a_wider_column() {
+    fn wider_table_accepts_cascade_on_matching_columns() {
         let table = table_with_key();
         let mut found = table.columns.clone();
         found[1].kind = ColumnKind::Int {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_values_become_variables_made_of_pieces() {
+    fn long_values_move_into_user_variables() {
         let (blob, text) = ("ab".repeat(5 << 20), "cd".repeat(1 << 20));
         let sql = format!("INSERT INTO t VALUES (1,x'{blob}',_gbk x'{text}','x',x'ab')");
         let spilled = spill(&sql, 64 << 20);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_text_that_ends_with_an_x_is_no_value() {
+    fn string_ending_in_x_is_not_hex_literal() {
         let (numbers, blob) = ("CAST(4294967296 AS SIGNED),".repeat(1 << 16), "ab".repeat(1 << 20));
         let sql = format!("INSERT INTO t VALUES ('x',JSON_ARRAY({numbers}1),x'{blob}')");
         let expected = format!("INSERT INTO t VALUES ('x',JSON_ARRAY({numbers}1),@peer_value_0)");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_no_variable_holds_stays() {
+    fn value_too_large_for_variable_stays_inline() {
         let sql = format!("INSERT INTO t VALUES (x'{}')", "ab".repeat(3 << 20));
         assert_eq!(spill(&sql, 2 << 20).sql, sql);
     }

@@ -16,7 +16,7 @@ use crate::core::table::schema::{ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
-use crate::mysql::sink::rows::statement_template::{RowForm, StatementTemplate, delete_form, ignoring, lock_form};
+use crate::mysql::sink::rows::statement_template::{RowForm, StatementTemplate, delete_template, lock_template, with_ignore};
 use crate::mysql::sink::rows::{json_literal, literal};
 
 mod in_order;
@@ -121,9 +121,9 @@ impl TableSql {
         let has_json = schema.columns.iter().any(|column| matches!(column.kind, ColumnKind::Json));
         let is_enum = |at: &usize| matches!(schema.columns[*at].kind, ColumnKind::Enum { .. });
         Self {
-            delete: delete_form(schema, &name, &list(key_columns)),
-            lock_keys: lock_form(schema, &name, &list(key_columns), RowCheck::Key),
-            lock_images: lock_form(schema, &name, &list(key_columns), RowCheck::Image),
+            delete: delete_template(schema, &name, &list(key_columns)),
+            lock_keys: lock_template(schema, &name, &list(key_columns), RowCheck::Key),
+            lock_images: lock_template(schema, &name, &list(key_columns), RowCheck::Image),
             insert,
             update,
             has_json,
@@ -221,7 +221,7 @@ impl TableSql {
             }
         }
         statements.extend(self.rows(effect.deletes.iter().chain(replaced.iter().copied()), limits, &self.delete)?);
-        self.pass(&effect, limits, &mut statements)?;
+        self.advance_counter(&effect, limits, &mut statements)?;
         if self.table.schema.has_secondary_unique && check == RowCheck::Key {
             // Lock the rows first to prove that they exist. If a row were missing, ON DUPLICATE KEY UPDATE could overwrite
             // another row with the same unique value.
@@ -335,7 +335,12 @@ impl TableSql {
     /// Inserts and deletes a row that the source both inserted and deleted within the group, so that its auto-increment value is
     /// used up on the target too. If another row now has one of that row's unique values, the insert fails and the group is
     /// applied row by row.
-    fn pass(&self, effect: &TableEffect, limits: StatementLimits, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
+    fn advance_counter(
+        &self,
+        effect: &TableEffect,
+        limits: StatementLimits,
+        statements: &mut Vec<CheckedStatement>,
+    ) -> Result<(), Error> {
         statements.extend(self.rows(effect.passing.iter(), limits, &self.insert)?);
         statements.extend(self.rows(effect.passing.iter(), limits, &self.delete)?);
         Ok(())
@@ -351,7 +356,7 @@ impl TableSql {
     }
 
     /// Deletes any existing rows that have the same keys as these rows.
-    pub fn make_way<'a>(
+    pub fn delete_existing<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,
         limits: StatementLimits,
@@ -393,7 +398,7 @@ impl TableSql {
                 RowForm::Key => self.tuple(row, self.key_columns())?,
                 RowForm::KeyCondition => self.key_condition(row)?,
                 // Include the key condition, so that the server finds the row through the index.
-                RowForm::Image => format!("({} AND {})", self.key_condition(row)?, self.exactly(row)?),
+                RowForm::Image => format!("({} AND {})", self.key_condition(row)?, self.exact_condition(row)?),
             };
             let is_ignored = matches!(form.row, RowForm::Whole) && self.has_empty_enum(row)?;
             let is_full = in_statement >= rows_max || sql.len() + text.len() + form.tail.len() > limits.bytes;
@@ -402,7 +407,7 @@ impl TableSql {
             }
             was_ignored = is_ignored;
             match in_statement {
-                0 => sql.push_str(&ignoring(&form.head, is_ignored)),
+                0 => sql.push_str(&with_ignore(&form.head, is_ignored)),
                 _ => sql.push_str(form.separator),
             }
             sql.push_str(&text);
@@ -429,7 +434,7 @@ impl TableSql {
     pub(crate) fn tuple(&self, row: &Row, columns: &[usize]) -> Result<String, Error> {
         let mut sql = String::with_capacity(row.0.len() * 2 + 16);
         sql.push('(');
-        self.each(row, columns, ",", &mut sql, |sql, at, raw| {
+        self.write_columns(row, columns, ",", &mut sql, |sql, at, raw| {
             literal::push(sql, &self.table.schema.columns[at], raw)
         })?;
         sql.push(')');
@@ -438,7 +443,7 @@ impl TableSql {
 
     pub(crate) fn assignments(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
-        self.each(row, &self.written, ", ", &mut sql, |sql, at, raw| {
+        self.write_columns(row, &self.written, ", ", &mut sql, |sql, at, raw| {
             sql.push_str(&self.quoted[at]);
             sql.push_str(" = ");
             literal::push(sql, &self.table.schema.columns[at], raw)
@@ -446,9 +451,9 @@ impl TableSql {
         Ok(sql)
     }
 
-    pub(crate) fn exactly(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn exact_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
-        self.each(row, &self.written, " AND ", &mut sql, |sql, at, raw| {
+        self.write_columns(row, &self.written, " AND ", &mut sql, |sql, at, raw| {
             self.push_exact_match(sql, at, raw)
         })?;
         Ok(sql)
@@ -457,7 +462,7 @@ impl TableSql {
     /// Returns the condition on a row's key, such as `(a = 1 AND b = 'x')`.
     pub(crate) fn key_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::from("(");
-        self.each(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
+        self.write_columns(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
             let column = &self.table.schema.columns[at];
             sql.push_str(&literal::comparand(&column.kind, &self.quoted[at]));
             sql.push_str(" = ");
@@ -500,7 +505,7 @@ impl TableSql {
     }
 
     /// Appends the output of `write` for each of these columns to `sql`, with `separator` between them.
-    pub(crate) fn each(
+    pub(crate) fn write_columns(
         &self,
         row: &Row,
         columns: &[usize],
@@ -571,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_in_the_key_is_said_in_an_update() {
+    fn update_assigns_temporal_key_explicitly() {
         let mut table = table_with_key();
         table.columns[0].kind = ColumnKind::Timestamp { fsp: 0 };
         let sql = TableSql::new(Arc::new(GroupTable::new(table)));
@@ -579,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn deletes_come_first_and_updates_never_share_a_statement_with_inserts() {
+    fn deletes_updates_and_inserts_stay_separate() {
         let found = statements(table_with_key());
         let update = |rows: &str| format!("INSERT INTO `s`.`t` (`id`,`v`) VALUES {rows} ON DUPLICATE KEY UPDATE `v`=VALUES(`v`)");
         let expected = [
@@ -606,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_check_locks_the_old_rows_and_an_update_stays_an_update() {
+    fn image_check_locks_rows_and_keeps_updates() {
         let sql = TableSql::new(Arc::new(GroupTable::new(table_with_key())));
         let found = sql.effect(&effect(), LIMITS, RowCheck::Image).unwrap();
         let row = |id: u8, v: u8| format!("((`id` = {id}) AND `id` <=> {id} AND `v` <=> {v})");
@@ -621,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generated_column_is_never_written() {
+    fn generated_column_is_never_written() {
         let mut table = table_with_key();
         table.columns[1].is_generated = true;
         let sql = TableSql::new(Arc::new(GroupTable::new(table)));

@@ -29,18 +29,18 @@ pub(crate) enum RowForm {
 
 /// Returns the start of the statement, with IGNORE after its first word if `is_ignored` is true. IGNORE allows the empty ENUM
 /// value to be stored. It also skips duplicate rows, but the row count check detects that.
-pub(super) fn ignoring(head: &str, is_ignored: bool) -> String {
+pub(super) fn with_ignore(head: &str, is_ignored: bool) -> String {
     let (verb, rest) = head.split_at(6);
     format!("{verb}{}{rest}", if is_ignored { " IGNORE" } else { "" })
 }
 
 /// Deletes rows by key.
-pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
+pub(super) fn delete_template(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
     by_key(table, "delete", &format!("DELETE FROM {name} USING {name}"), key_list)
 }
 
 /// Counts rows by key; `TableSql::lock` completes the statement.
-pub(super) fn lock_form(table: &TableSchema, name: &str, key_list: &str, check: RowCheck) -> StatementTemplate {
+pub(super) fn lock_template(table: &TableSchema, name: &str, key_list: &str, check: RowCheck) -> StatementTemplate {
     let verb = format!("SELECT COUNT(*) INTO @peer_rows FROM {name}");
     let by_key = by_key(table, "lock", &verb, key_list);
     match check {

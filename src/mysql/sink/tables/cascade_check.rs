@@ -3,7 +3,7 @@
 //! Row events always repeat the cascade, so the check matters only for SQL. `writer` calls it before sending a cascading change
 //! as SQL, and `peer check` calls it for an account that cannot send row events. The check is read-only.
 
-use crate::core::row::cascade::beyond_the_server;
+use crate::core::row::cascade::find_deep_cascade;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::cascades::has_unlogged_cascades;
@@ -15,7 +15,7 @@ use crate::mysql::session::Session;
 /// # Errors
 /// `Unsuitable`, naming the first table that the cascade would not reach. Also fails if the query fails.
 pub(crate) async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<(), Error> {
-    let Some(table) = beyond_the_server(tables) else {
+    let Some(table) = find_deep_cascade(tables) else {
         return Ok(());
     };
     require_engine_cascades(session, &table.on_target().name).await

@@ -6,7 +6,7 @@
 
 use tracing::{info, warn};
 
-use crate::core::row::row_counter::next_number;
+use crate::core::row::row_counter::next_value;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -14,10 +14,10 @@ use crate::mysql::session::Session;
 
 /// Number of attempts to lock the table. Each attempt waits only one second, because other users of the target queue behind the
 /// lock request.
-const TRIES: u32 = 3;
-/// The lock wait timeout during an attempt to lock the table. `USUAL_WAIT` restores the normal timeout.
+const ATTEMPTS: u32 = 3;
+/// The lock wait timeout during an attempt to lock the table. `DEFAULT_WAIT` restores the normal timeout.
 const SHORT_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
-const USUAL_WAIT: &str = "SET SESSION lock_wait_timeout = 10";
+const DEFAULT_WAIT: &str = "SET SESSION lock_wait_timeout = 10";
 
 /// Raises the table's `AUTO_INCREMENT` counter if it is too low; never lowers it. If other sessions keep the table locked, leaves
 /// the counter unchanged and logs what the operator should do.
@@ -28,7 +28,7 @@ pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -
     loop {
         tries += 1;
         match raise_once(session, table, next).await {
-            Err(error) if error.is_lock_conflict() && tries < TRIES => {}
+            Err(error) if error.is_lock_conflict() && tries < ATTEMPTS => {}
             Err(error) if error.is_lock_conflict() => {
                 warn!(%table, %error, todo = %sql, "the AUTO_INCREMENT counter is still lower than on the source, so the target \
                     could reuse values");
@@ -37,14 +37,14 @@ pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -
             outcome => break outcome?,
         }
     }
-    session.execute(USUAL_WAIT).await.map(drop)
+    session.execute(DEFAULT_WAIT).await.map(drop)
 }
 
 /// Like `raise`, but makes one attempt, which fails if the lock wait times out.
 pub(crate) async fn raise_once(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
     let name = quote::table(table);
     let found = session.first::<(String, String)>(format!("SHOW CREATE TABLE {name}")).await?;
-    if found.is_none_or(|(_, sql)| next_number(&sql).unwrap_or(1) < next) {
+    if found.is_none_or(|(_, sql)| next_value(&sql).unwrap_or(1) < next) {
         session.execute(format!("ALTER TABLE {name} AUTO_INCREMENT = {next}")).await?;
         info!(%table, next, "AUTO_INCREMENT counter set to the source's value");
     }

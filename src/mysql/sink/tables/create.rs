@@ -8,7 +8,7 @@ use tracing::warn;
 
 use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
-use crate::core::row::row_counter::{next_number, with_next_number};
+use crate::core::row::row_counter::{next_value, with_next_value};
 use crate::core::stream::progress::OldRows;
 use crate::core::table::definition;
 use crate::core::table::definition::without_counter;
@@ -41,28 +41,28 @@ pub(crate) enum Content {
 }
 
 /// Ensures that the table exists, with the source's columns and the required content. Returns whether the table was created.
-/// `there` lists the existing tables, as in `make`.
+/// `present` lists the existing tables, as in `create_table`.
 pub(crate) async fn ensure(
     session: &mut Session,
     table: &TableSchema,
-    there: &[TableSchema],
+    present: &[TableSchema],
     content: Content,
 ) -> Result<bool, Error> {
     let name = &table.name;
     if !table_exists(session, name).await? {
         ensure_schema(session, &name.schema, table.schema_collation.as_deref())
             .await
-            .map_err(|error| error.about_table(name))?;
-        make(session, table, there).await?;
+            .map_err(|error| error.with_table(name))?;
+        create_table(session, table, present).await?;
         return Ok(true);
     }
     require_innodb(session, name).await?;
     compare(session, table).await?;
     require_foreign_keys(session, table).await?;
     if content == Content::Empty {
-        refuse_rows(session, name).await?;
+        require_empty(session, name).await?;
     }
-    if let Some(next) = next_number(&table.create_sql) {
+    if let Some(next) = next_value(&table.create_sql) {
         counters::raise(session, name, next).await?;
     }
     Ok(false)
@@ -95,22 +95,22 @@ pub(crate) async fn old_rows(session: &mut Session, table: &TableSchema, existin
     }
 }
 
-/// Creates an empty target table. `there` lists the existing tables, which may be its foreign key parents or children.
-pub(crate) async fn make(session: &mut Session, table: &TableSchema, there: &[TableSchema]) -> Result<(), Error> {
+/// Creates an empty target table. `present` lists the existing tables, which may be its foreign key parents or children.
+pub(crate) async fn create_table(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
     // If a parent table has a staging table, reference the staging table, because the live parent may still have an older
     // definition.
     let staged =
-        |parent: &TableName| Some(staging_name(parent)).filter(|staging| there.iter().any(|table| table.name == *staging));
+        |parent: &TableName| Some(staging_name(parent)).filter(|staging| present.iter().any(|table| table.name == *staging));
     let table = &reshape::moved(table, &table.name, |parent| staged(parent).unwrap_or_else(|| parent.clone()));
     let sql = statement(table)?;
     let making = async {
         use_schema(session, &table.name.schema).await?;
         match ddl_session::statement(session, sql.as_bytes()).await {
-            Err(refusal) => foreign_charsets::make(session, table, there, refusal).await,
+            Err(refusal) => foreign_charsets::retry_create(session, table, present, refusal).await,
             Ok(()) => Ok(()),
         }
     };
-    making.await.map_err(|error| error.about_table(&table.name))
+    making.await.map_err(|error| error.with_table(&table.name))
 }
 
 /// Sets the session's default schema. A server that lacks a built-in function looks for a stored function of that name in the
@@ -122,8 +122,8 @@ pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<()
 /// Returns the `CREATE TABLE` statement for a target table, with the source's `AUTO_INCREMENT` counter.
 pub(crate) fn statement(table: &TableSchema) -> Result<String, Error> {
     let sql = create_statement(table, &table.name)?;
-    Ok(match next_number(&table.create_sql) {
-        Some(next) => with_next_number(&sql, next),
+    Ok(match next_value(&table.create_sql) {
+        Some(next) => with_next_value(&sql, next),
         None => sql,
     })
 }
@@ -184,7 +184,7 @@ pub(crate) async fn has_rows(session: &mut Session, name: &TableName) -> Result<
 }
 
 /// Fails if the table exists and has rows.
-pub(crate) async fn refuse_rows(session: &mut Session, name: &TableName) -> Result<(), Error> {
+pub(crate) async fn require_empty(session: &mut Session, name: &TableName) -> Result<(), Error> {
     if !table_exists(session, name).await? || !has_rows(session, name).await? {
         return Ok(());
     }
@@ -318,7 +318,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
             "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \
              WHERE {} AND index_name = {} AND non_unique = 0 \
              ORDER BY seq_in_index",
-            of_table(&name.schema, &name.table),
+            table_condition(&name.schema, &name.table),
             quote::text(&key.index)
         );
         // A key on a column prefix could treat two different rows of the source as one.
@@ -330,7 +330,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
     Ok(mismatches)
 }
 
-pub(crate) fn of_table(schema: &str, table: &str) -> String {
+pub(crate) fn table_condition(schema: &str, table: &str) -> String {
     format!(
         "table_schema = {} AND table_name = {}",
         quote::text(schema),

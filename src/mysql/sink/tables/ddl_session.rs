@@ -27,7 +27,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session;
 
-/// The session settings for peer's own statements. They include everything that `become_source` sets, so that no setting leaks
+/// The session settings for peer's own statements. They include everything that `apply_source_settings` sets, so that no setting leaks
 /// from one statement to the next.
 const OWN_SETTINGS: [&str; 16] = [
     "sql_quote_show_create = ON",
@@ -51,7 +51,7 @@ const OWN_SETTINGS: [&str; 16] = [
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 /// Variables that make a server reject, extend or hide parts of a table definition. Each is paired with the value that disables
 /// this behaviour, because the source has already accepted the definition. Older servers lack some of these variables.
-const TAKES_ALL: [(&str, &str); 6] = [
+const RELAXED_SETTINGS: [(&str, &str); 6] = [
     // Otherwise MariaDB 11 gives a character set without a `COLLATE` clause a different collation than the source did.
     ("character_set_collations", "''"),
     ("sql_require_primary_key", "OFF"),
@@ -63,31 +63,31 @@ const TAKES_ALL: [(&str, &str); 6] = [
 /// The account lacks a privilege, here SESSION_VARIABLES_ADMIN.
 const ACCESS_DENIED: u16 = 1227;
 /// Maximum wait for an older session of the job to end after it was killed.
-const CLEAR_LIMIT: Duration = Duration::from_secs(30);
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for one statement, enough to rebuild a table of terabytes. A dead server is detected much earlier, when the
 /// connection fails.
-pub(crate) const STATEMENT_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Number of attempts for a statement that is blocked by another session's lock on the table. Each attempt waits 10 s.
-const LOCK_TRIES: u32 = 6;
+const LOCK_ATTEMPTS: u32 = 6;
 /// Pause between two tries to take the job's user lock.
-const CLEAR_PAUSE: Duration = Duration::from_millis(100);
+const CLEAR_DELAY: Duration = Duration::from_millis(100);
 
 /// Sets the session up for peer's own statements.
 pub(crate) async fn prepare(session: &mut Session) -> Result<(), Error> {
     let settings = session.flavor().session_settings(&OWN_SETTINGS);
     session.execute(format!("{settings}; SET NAMES utf8mb4")).await?;
-    take_all_definitions(session).await
+    relax_checks(session).await
 }
 
 /// Configures the session to accept any table definition that the source has. Most of these variables require a privilege, so a
 /// variable is set only if its value differs. If the privilege is missing, the variable stays unchanged, and the server rejects
 /// only the definitions that depend on it.
-pub(crate) async fn take_all_definitions(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn relax_checks(session: &mut Session) -> Result<(), Error> {
     session.execute(LOOSE).await?;
-    let names: Vec<String> = TAKES_ALL.iter().map(|(name, _)| quote::text(name)).collect();
+    let names: Vec<String> = RELAXED_SETTINGS.iter().map(|(name, _)| quote::text(name)).collect();
     let sql = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
     let found: Vec<(String, String)> = session.rows(sql).await?;
-    for (name, wanted) in TAKES_ALL {
+    for (name, wanted) in RELAXED_SETTINGS {
         if !found.iter().any(|(known, value)| known == name && value != wanted) {
             continue;
         }
@@ -116,7 +116,7 @@ pub(crate) async fn statement(session: &mut Session, text: &[u8]) -> Result<(), 
 /// Returns the statement text to run. Fails unless the statement only defines tables, and only in schemas that the session's
 /// credentials may be used for (`peer secret allow`).
 fn confine(session: &Session, text: &[u8], source: &DdlSession) -> Result<Vec<u8>, Error> {
-    let (flavor, reading) = (session.flavor(), source.reading());
+    let (flavor, reading) = (session.flavor(), source.parse_mode());
     let (text, version) = (&flavor.translated(text, reading, source.is_mariadb), flavor.comment_version());
     let found = match confinement::confined(text, reading, &source.default_schema, version) {
         Err(reason) => reason.to_owned(),
@@ -146,8 +146,8 @@ async fn statement_of(session: &mut Session, text: &[u8], source: &DdlSession) -
     let mut tries = 0;
     loop {
         tries += 1;
-        match session.execute_one(text, STATEMENT_LIMIT).await {
-            Err(error) if error.is_lock_conflict() && tries < LOCK_TRIES => {}
+        match session.execute_one(text, STATEMENT_TIMEOUT).await {
+            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS => {}
             outcome => return outcome,
         }
     }
@@ -157,7 +157,7 @@ async fn statement_of(session: &mut Session, text: &[u8], source: &DdlSession) -
 pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     // User locks are server-wide, and another cluster may run a job of the same name with its own meta schema.
     let name = quote::text(&hex256(format!("ddl\n{}\n{job}", meta.schema()).as_bytes())[..60]);
-    let deadline = Instant::now() + CLEAR_LIMIT;
+    let deadline = Instant::now() + CLEAR_TIMEOUT;
     loop {
         let taken: Option<Option<i64>> = session.first(format!("SELECT GET_LOCK({name}, 0)")).await?;
         if taken.flatten() == Some(1) {
@@ -167,20 +167,20 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
             return Err(Error::TimedOut {
                 address: session.address().into(),
                 operation: "the request to kill the previous owner's schema change",
-                limit: CLEAR_LIMIT,
+                limit: CLEAR_TIMEOUT,
             });
         }
         let holder: Option<Option<u64>> = control.first(format!("SELECT IS_USED_LOCK({name})")).await?;
         if let Some(conn_id) = holder.flatten() {
             registered_session::kill(control, conn_id).await?;
         }
-        sleep(CLEAR_PAUSE).await;
+        sleep(CLEAR_DELAY).await;
     }
 }
 
 /// Runs a statement under the settings of a source's session, and restores peer's own settings.
 pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
-    become_source(session, &session.flavor().session_for(text, source)).await?;
+    apply_source_settings(session, &session.flavor().session_for(text, source)).await?;
     let outcome = statement_of(session, text, source).await;
     if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
         prepare(session).await?;
@@ -189,7 +189,7 @@ pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSessi
 }
 
 /// Applies the settings of the original session on the source. The next statement is then parsed in that session's character set.
-async fn become_source(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
+async fn apply_source_settings(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
     if !source.default_schema.is_empty() && may_define_in(session, &source.default_schema) {
         let found: Option<u32> = session
             .first(format!(
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_that_newer_servers_do_not_know_are_left_out() {
+    fn obsolete_sql_modes_are_dropped() {
         let no_auto_create_user = 1 << 28;
         let source = DdlSession {
             sql_mode: no_auto_create_user | 1 << 20 | 1 << 32 | 4,

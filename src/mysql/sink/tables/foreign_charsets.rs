@@ -4,7 +4,7 @@
 //! Used by `create` when the server refuses the table (`core::table::foreign_charset` says why). If the owner crashes between the
 //! two steps, a column keeps the wrong character set, and the next owner detects that.
 
-use crate::core::table::foreign_charset::alike;
+use crate::core::table::foreign_charset::align_charsets;
 use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -19,9 +19,14 @@ const INCOMPATIBLE: u16 = 3780;
 ///
 /// # Errors
 /// Returns `refusal` unchanged if it was not caused by mismatched character sets. Also returns any new error from the server.
-pub(crate) async fn make(session: &mut Session, table: &TableSchema, made: &[TableSchema], refusal: Error) -> Result<(), Error> {
+pub(crate) async fn retry_create(
+    session: &mut Session,
+    table: &TableSchema,
+    made: &[TableSchema],
+    refusal: Error,
+) -> Result<(), Error> {
     let alike = (refusal.server_code() == Some(INCOMPATIBLE))
-        .then(|| alike(table, made))
+        .then(|| align_charsets(table, made))
         .flatten();
     let Some(alike) = alike else { return Err(refusal) };
     let first = TableSchema {

@@ -7,7 +7,7 @@
 
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
-use crate::core::scope::merge::{Rows, may_clash};
+use crate::core::scope::merge::{RowSubset, may_collide};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -31,8 +31,8 @@ impl SharedTableWriter {
     /// Whether the target table may already contain rows from this writer. That is the case if the writer belongs to another job,
     /// or if this job already replicates it into the table. `known` lists the job's tables as recorded on the target.
     pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
-        let target = folded(self.table.target_name());
-        let is_it = |known: &TableSchema| known.name == self.table.name && folded(known.target_name()) == target;
+        let target = fold_case(self.table.target_name());
+        let is_it = |known: &TableSchema| known.name == self.table.name && fold_case(known.target_name()) == target;
         self.is_foreign || known.iter().any(is_it)
     }
 }
@@ -82,8 +82,8 @@ pub(crate) async fn writers_of<'a>(
     tables: impl Iterator<Item = &'a TableSchema>,
     target: &TableName,
 ) -> Result<Vec<SharedTableWriter>, Error> {
-    let folded_target = folded(target);
-    let is_it = |other: &TableSchema| folded(other.target_name()) == folded_target;
+    let folded_target = fold_case(target);
+    let is_it = |other: &TableSchema| fold_case(other.target_name()) == folded_target;
     let own = tables.filter(|other| is_it(other));
     let mut writers: Vec<SharedTableWriter> = own
         .map(|other| SharedTableWriter {
@@ -121,13 +121,13 @@ pub(crate) async fn writers_of<'a>(
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.
 pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
     let target = table.on_target();
-    let (rows, key) = (Rows::of_table(table), target.key_names());
+    let (rows, key) = (RowSubset::from_table(table), target.key_names());
     let is_apart = |other: &&SharedTableWriter| {
-        !may_clash(
+        !may_collide(
             is_merged(table) || other.is_foreign && is_merged(&other.table),
             &rows,
             Some(&key),
-            &Rows::of_table(&other.table),
+            &RowSubset::from_table(&other.table),
         )
     };
     let Some(other) = others.iter().find(|other| !is_apart(other)) else {
@@ -144,7 +144,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
 }
 
 /// Returns the error for a statement that would also affect other writers' rows. `other` is what `other_owner` returned.
-pub(crate) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
+pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
     let target = table.target_name();
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
@@ -161,8 +161,8 @@ pub(crate) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error 
     }
 }
 
-/// Like `whole_table`, for a job with a loop guard, where any manual change on the target is replicated back to the source.
-pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error {
+/// Like `shared_table_error`, for a job with a loop guard, where any manual change on the target is replicated back to the source.
+pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: ddl.excerpt().map(|statement| {
@@ -181,7 +181,7 @@ pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error 
 }
 
 /// Returns the error for a schema change that would force a job with a loop guard to copy a table again.
-pub(crate) fn copy_over_own_site(ddl: &Ddl, table: &TableSchema) -> Error {
+pub(crate) fn two_way_ddl_error(ddl: &Ddl, table: &TableSchema) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: ddl.excerpt().map(|statement| {
@@ -197,7 +197,7 @@ pub(crate) fn copy_over_own_site(ddl: &Ddl, table: &TableSchema) -> Error {
 }
 
 /// Returns the error raised when a job with a loop guard would have to copy a table again, which such a job must never do.
-pub(crate) fn no_copy_over_own_site(table: &TableSchema) -> Error {
+pub(crate) fn two_way_resync_error(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: format!("table {} on the target", table.on_target().name),
         found: "a job with a loop guard, which cannot copy the table again without deleting rows that were written at the \
@@ -210,7 +210,7 @@ pub(crate) fn no_copy_over_own_site(table: &TableSchema) -> Error {
 
 /// Returns the error for a copy that cannot restart because the table has other writers' rows. `other` is what `other_owner`
 /// returned.
-pub(crate) fn no_reset(table: &TableSchema, other: &str) -> Error {
+pub(crate) fn reset_refused(table: &TableSchema, other: &str) -> Error {
     let target = table.target_name();
     Error::Unsuitable {
         object: format!("table {target} on the target"),
@@ -230,7 +230,7 @@ pub(crate) fn no_reset(table: &TableSchema, other: &str) -> Error {
     }
 }
 
-fn folded(name: &TableName) -> String {
+fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
 
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sibling_that_streams_has_rows_and_one_that_comes_with_the_same_change_has_none() {
+    fn only_existing_shards_may_have_rows() {
         let known = [table("streams")];
         assert!(writer("streams", false).may_have_rows(&known));
         assert!(!writer("comes", false).may_have_rows(&known));

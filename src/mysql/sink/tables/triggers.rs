@@ -36,8 +36,8 @@ impl Trigger {
 ///
 /// # Errors
 /// `Unsuitable` with the statement that grants the privilege; or a query failed.
-pub(crate) async fn require_right(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
-    let Some(fix) = Grants::read(owner.control()).await?.lacking(&["TRIGGER"], tables) else {
+pub(crate) async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
+    let Some(fix) = Grants::read(owner.control()).await?.missing_grants(&["TRIGGER"], tables) else {
         return Ok(());
     };
     Err(Error::Unsuitable {
@@ -52,7 +52,7 @@ pub(crate) async fn require_right(owner: &mut Owner, tables: &[TableName]) -> Re
 
 /// Logs a warning if the account cannot see triggers, which means that the privilege was revoked after the job started.
 pub(crate) async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
-    if let Some(fix) = Grants::read(owner.control()).await?.lacking(&["TRIGGER"], tables) {
+    if let Some(fix) = Grants::read(owner.control()).await?.missing_grants(&["TRIGGER"], tables) {
         warn!(job = %owner.job(), %fix, "the job's account cannot see triggers on the target; if any triggers exist, the rows \
             that they write may be written twice");
     }
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_dropped_triggers_has_the_golden_definition() {
+    fn dropped_triggers_table_matches_golden_file() {
         let golden = include_str!("../../../../tests/golden/v1/peer_meta.sql");
         assert!(golden.contains(&format!("`{DROPPED}` {DROPPED_DEFINITION};")));
     }

@@ -4,7 +4,7 @@
 
 use tracing::warn;
 
-use crate::core::table::definition::speaking_of;
+use crate::core::table::definition::dependent_expressions;
 use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
@@ -15,9 +15,9 @@ const CHECK_VIOLATED: u16 = 3819;
 
 /// Returns the statement that disables the CHECK constraint named in `error`. Returns `None` unless the error was caused by a
 /// constraint that depends on the time zone.
-pub(crate) fn remedy(error: &Error, tables: &[TableSchema]) -> Option<String> {
+pub(crate) fn disable_statement(error: &Error, tables: &[TableSchema]) -> Option<String> {
     let (table, message) = match error {
-        Error::InTransaction { error, .. } => return remedy(error, tables),
+        Error::InTransaction { error, .. } => return disable_statement(error, tables),
         Error::Server {
             code: CHECK_VIOLATED,
             table,
@@ -32,7 +32,7 @@ pub(crate) fn remedy(error: &Error, tables: &[TableSchema]) -> Option<String> {
         .map(TableSchema::on_target)
         .filter(|found| table.is_none_or(|table| *table == found.name));
     let table = candidates.find(|table| {
-        let zoned = speaking_of(&table.create_sql, &create::zoned_columns(&table.columns));
+        let zoned = dependent_expressions(&table.create_sql, &create::zoned_columns(&table.columns));
         zoned.iter().any(|check| check.is_check && check.name == name)
     })?;
     Some(format!(

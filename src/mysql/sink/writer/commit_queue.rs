@@ -29,7 +29,7 @@ use crate::core::row::change::Row;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::SchemaId;
-use crate::flow::join::joined;
+use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress, copied};
@@ -49,9 +49,9 @@ const SPARE_CONNECTIONS: usize = 2;
 /// Consecutive failures after which groups are applied serially for a while (docs/algorithms/fenced-commit.md).
 const GROUP_FAILURES_MAX: u32 = 2;
 /// Number of groups that are applied serially after `GROUP_FAILURES_MAX` consecutive failures.
-const GROUPS_ONE_BY_ONE: u32 = 1_000;
+const SERIAL_GROUPS: u32 = 1_000;
 /// The number of chunks that are applied serially after a chunk was rejected (guess).
-const CHUNKS_ONE_BY_ONE: u32 = 50;
+const SERIAL_CHUNKS: u32 = 50;
 /// Idle time after which a connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
@@ -90,14 +90,14 @@ struct Ticket {
 
 #[derive(Debug)]
 struct InFlight {
-    task: AbortOnDropHandle<Ended>,
+    task: AbortOnDropHandle<FinishedTask>,
     is_committed: watch::Receiver<bool>,
     ticket: Ticket,
 }
 
 /// A transaction whose task has ended, with its connection.
 #[derive(Debug)]
-struct Ended {
+struct FinishedTask {
     session: ApplySession,
     work: Work,
     outcome: TransactionOutcome,
@@ -115,18 +115,18 @@ enum TransactionOutcome {
 /// Tracks the period after a failure during which transactions of one kind are applied one by one. In parallel, the next
 /// transaction would often fail for the same reason, and every failed transaction has to be executed twice.
 #[derive(Debug, Default)]
-struct Caution {
+struct SerialFallback {
     /// Failures since the last successful commit from the queue.
     failures: u32,
     /// Transactions that remain to be applied serially.
-    one_by_one: u32,
+    serial_count: u32,
 }
 
-impl Caution {
-    fn failed(&mut self, failures_max: u32, one_by_one: u32) {
+impl SerialFallback {
+    fn failed(&mut self, failures_max: u32, serial_count: u32) {
         self.failures += 1;
         if self.failures >= failures_max {
-            (self.failures, self.one_by_one) = (0, one_by_one);
+            (self.failures, self.serial_count) = (0, serial_count);
         }
     }
 }
@@ -137,9 +137,9 @@ pub struct CommitQueue {
     idle: Vec<ApplySession>,
     in_flight: VecDeque<InFlight>,
     /// The oldest transaction, if its task has ended and its result has not been processed.
-    ended: Option<(Ticket, Ended)>,
-    groups: Caution,
-    chunks: Caution,
+    ended: Option<(Ticket, FinishedTask)>,
+    groups: SerialFallback,
+    chunks: SerialFallback,
     concurrency: Concurrency,
     /// The number of connections that the target is known to allow; `usize::MAX` until the target refuses a connection.
     granted: usize,
@@ -156,8 +156,8 @@ impl Default for CommitQueue {
             idle: Vec::new(),
             in_flight: VecDeque::new(),
             ended: None,
-            groups: Caution::default(),
-            chunks: Caution::default(),
+            groups: SerialFallback::default(),
+            chunks: SerialFallback::default(),
             concurrency: Concurrency::default(),
             granted: usize::MAX,
             weight_max: u64::MAX,
@@ -200,20 +200,20 @@ impl CommitQueue {
         self.in_flight.len() < self.concurrency.limit() && weight < self.weight_max
     }
 
-    pub(crate) fn is_cautious(&self) -> bool {
-        self.groups.one_by_one > 0
+    pub(crate) fn groups_are_serial(&self) -> bool {
+        self.groups.serial_count > 0
     }
 
-    pub(crate) fn is_cautious_with_chunks(&self) -> bool {
-        self.chunks.one_by_one > 0
+    pub(crate) fn chunks_are_serial(&self) -> bool {
+        self.chunks.serial_count > 0
     }
 
-    pub(crate) fn group_went_alone(&mut self) {
-        self.groups.one_by_one = self.groups.one_by_one.saturating_sub(1);
+    pub(crate) fn count_serial_group(&mut self) {
+        self.groups.serial_count = self.groups.serial_count.saturating_sub(1);
     }
 
-    pub(crate) fn chunk_went_alone(&mut self) {
-        self.chunks.one_by_one = self.chunks.one_by_one.saturating_sub(1);
+    pub(crate) fn count_serial_chunk(&mut self) {
+        self.chunks.serial_count = self.chunks.serial_count.saturating_sub(1);
     }
 
     /// Starts executing a transaction, which commits after all that were submitted before it.
@@ -283,7 +283,7 @@ impl CommitQueue {
     /// changes and other jobs.
     pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
         match self.connection(owner).await {
-            Ok(session) => self.give_back(session),
+            Ok(session) => self.release(session),
             Err(error) if !self.is_empty() && error.server_code().is_some_and(|code| TOO_MANY_CONNECTIONS.contains(&code)) => {
                 self.granted = self.in_flight.len().saturating_sub(SPARE_CONNECTIONS).max(1);
                 self.concurrency.reduce_to(self.granted);
@@ -320,28 +320,28 @@ impl CommitQueue {
         let Some(oldest) = self.in_flight.front_mut() else {
             return std::future::pending().await;
         };
-        let ended = joined((&mut oldest.task).await);
+        let ended = unwrap_join((&mut oldest.task).await);
         self.ended = self.in_flight.pop_front().map(|oldest| (oldest.ticket, ended));
     }
 
     /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
     /// flight is reapplied serially and returned.
     pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
-        let Some((ticket, Ended { session, work, outcome })) = self.ended.take() else {
+        let Some((ticket, FinishedTask { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
         let (load_outcome, commit_time) = match outcome {
             TransactionOutcome::Committed(load_outcome, commit_time) => (load_outcome, commit_time),
             TransactionOutcome::RolledBack => {
-                self.give_back(session);
-                return self.apply_one_by_one(work, writer).await;
+                self.release(session);
+                return self.apply_serially(work, writer).await;
             }
             TransactionOutcome::Lost(error) => return Err(error),
         };
-        self.give_back(session);
+        self.release(session);
         match &work {
             Work::Group(_) => self.groups.failures = 0,
-            Work::Chunk(chunk, _) if load_outcome == LoadOutcome::Refused => writer.tables.avoid_load(chunk.table),
+            Work::Chunk(chunk, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunk.table),
             Work::Chunk(..) => {}
         }
         let seq = writer.committer.confirm(ticket.next);
@@ -355,18 +355,18 @@ impl CommitQueue {
     }
 
     /// Reapplies the rolled-back transactions serially, in order.
-    async fn apply_one_by_one(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
         debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
         self.concurrency.reduce_to(self.concurrency.limit() / 2);
         match &work {
-            Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, GROUPS_ONE_BY_ONE),
-            Work::Chunk(..) => self.chunks.failed(1, CHUNKS_ONE_BY_ONE),
+            Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, SERIAL_GROUPS),
+            Work::Chunk(..) => self.chunks.failed(1, SERIAL_CHUNKS),
         }
         let mut all = vec![work];
         while let Some(InFlight { task, .. }) = self.in_flight.pop_front() {
-            let Ended { session, work, outcome } = joined(task.await);
+            let FinishedTask { session, work, outcome } = unwrap_join(task.await);
             if !matches!(outcome, TransactionOutcome::Lost(_)) {
-                self.give_back(session);
+                self.release(session);
             }
             all.push(work);
         }
@@ -400,7 +400,7 @@ impl CommitQueue {
     }
 
     /// Puts a connection back into the pool. The connection must have no open transaction.
-    pub(crate) fn give_back(&mut self, session: ApplySession) {
+    pub(crate) fn release(&mut self, session: ApplySession) {
         self.idle.push(session);
     }
 
@@ -451,7 +451,7 @@ struct QueuedTransaction {
 }
 
 impl QueuedTransaction {
-    async fn run(mut self, mut session: ApplySession, work: Work) -> Ended {
+    async fn run(mut self, mut session: ApplySession, work: Work) -> FinishedTask {
         let outcome = match self.commit(&mut session, &work).await {
             Ok(outcome) => outcome,
             Err(
@@ -459,19 +459,19 @@ impl QueuedTransaction {
             ) if error.is_connection_gone() => TransactionOutcome::Lost(error),
             Err(_) => TransactionOutcome::RolledBack,
         };
-        Ended { session, work, outcome }
+        FinishedTask { session, work, outcome }
     }
 
     /// After an error the transaction is rolled back, unless the connection is gone.
     async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
         let Schedule { early, late } = std::mem::take(&mut self.schedule);
-        let mark = self.frame.front_mark.as_deref();
+        let mark = self.frame.origin_mark.as_deref();
         let executed = match work {
             Work::Group(_) => {
                 let has_events = self.tables.values().any(|table| table.events.is_some());
                 // This connection does not accept row events, and SQL cannot replace every event. Fail, so that the group is
                 // replayed on the writer's connection.
-                if has_events && !session.takes_row_events().await.map_err(GroupFailure::Other)? {
+                if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
                     return Err(GroupFailure::NEEDS_REPLAY);
                 }
                 let statements = self.statements(session, early).map_err(GroupFailure::Other)?;
@@ -479,9 +479,9 @@ impl QueuedTransaction {
             }
             Work::Chunk(chunk, _) => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
         };
-        let load_outcome = session.settle(executed).await?;
+        let load_outcome = session.rollback_on_error(executed).await?;
         let late = self.statements(session, late).map_err(GroupFailure::Other);
-        let late = session.settle(late).await?;
+        let late = session.rollback_on_error(late).await?;
         if let Some(predecessor) = &mut self.predecessor
             && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
         {
@@ -489,10 +489,10 @@ impl QueuedTransaction {
             return Ok(TransactionOutcome::RolledBack);
         }
         let executed = session.execute(&late).await;
-        session.settle(executed).await?;
+        session.rollback_on_error(executed).await?;
         let began = Instant::now();
         let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
-        session.settle(committed).await?;
+        session.rollback_on_error(committed).await?;
         self.committed.send_replace(true);
         Ok(TransactionOutcome::Committed(load_outcome, began.elapsed()))
     }

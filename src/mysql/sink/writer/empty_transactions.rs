@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::core::apply::group::Group;
 
 /// Minimum interval between commits that write only progress (docs/algorithms/fenced-commit.md#empty).
-const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct EmptyTransactions {
@@ -44,7 +44,7 @@ impl EmptyTransactions {
 
     /// Returns whether progress has not been written for so long that these transactions should be committed alone.
     pub(crate) fn are_due(&self) -> bool {
-        self.group.is_some() && self.written_at.elapsed() >= PROGRESS_EVERY
+        self.group.is_some() && self.written_at.elapsed() >= PROGRESS_INTERVAL
     }
 
     /// Removes and returns the transactions. The caller must commit them.

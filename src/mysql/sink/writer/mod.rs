@@ -11,7 +11,7 @@ use crate::core::stream::item::{Chunk, TxnPart};
 use crate::core::stream::progress::OldRows;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committer::Committer;
-use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState, ReplayedRows, SourceTransaction, is_of_a_row};
+use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState, ReplayedRows, SourceTransaction, is_row_error};
 use crate::mysql::sink::rows::apply_session::GroupFailure;
 use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::table_manager::TableManager;
@@ -47,7 +47,7 @@ impl<'a> TransactionWriter<'a> {
         let next = self.committer.committed().after(group);
         match self.resolver().try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
-            Err(failure) if !is_of_a_row(&failure) || self.tables.ask_for_whole_images(group) => {
+            Err(failure) if !is_row_error(&failure) || self.tables.request_full_images(group) => {
                 Err(self.committer.owner().explain(failure, &statements).await)
             }
             Err(failure) => {
@@ -55,7 +55,7 @@ impl<'a> TransactionWriter<'a> {
                 let conflicts = self.committer.committed().conflicts().last;
                 let seq = self.replay(group).await?;
                 if is_of_events && self.committer.committed().conflicts().last == conflicts {
-                    self.tables.row_events_were_refused(self.committer.owner());
+                    self.tables.on_row_events_refused(self.committer.owner());
                 }
                 Ok(seq)
             }
@@ -68,7 +68,7 @@ impl<'a> TransactionWriter<'a> {
         let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.committer.session().limits();
         let removing = match self.committer.committed().old_rows(chunk) {
-            OldRows::Merged | OldRows::Published => sql.make_way(chunk.rows.iter(), limits)?,
+            OldRows::Merged | OldRows::Published => sql.delete_existing(chunk.rows.iter(), limits)?,
             OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
         };
         let inserting = self
@@ -79,7 +79,7 @@ impl<'a> TransactionWriter<'a> {
         let next = self.committer.committed().after_chunk(chunk)?;
         match self.committer.try_commit(&statements, &[], next, 0).await {
             Ok(seq) => Ok(seq),
-            Err(failure) if is_of_a_row(&failure) => {
+            Err(failure) if is_row_error(&failure) => {
                 if !removing.is_empty() {
                     let next = self.committer.committed().next();
                     if let Err(failure) = self.committer.try_commit(&removing, &[], next, 0).await {
@@ -93,7 +93,7 @@ impl<'a> TransactionWriter<'a> {
                 let changes: Vec<Change> = chunk.rows.iter().map(insert).collect();
                 let next = self.committer.committed().after_chunk(chunk)?;
                 self.resolver()
-                    .apply_row_by_row(ReplayedRows::OfCopy(&changes), SourceTransaction::of_the_copy(), next, 0)
+                    .apply_row_by_row(ReplayedRows::Copied(&changes), SourceTransaction::for_copy(), next, 0)
                     .await
             }
             Err(failure) => Err(self.committer.owner().explain(failure, &statements).await),
@@ -118,7 +118,7 @@ impl<'a> TransactionWriter<'a> {
             let next = self.committer.committed().after(one);
             match self.resolver().try_commit_group(one, &statements, next).await {
                 Ok(_) => return Ok(()),
-                Err(failure) if is_of_a_row(&failure) => {}
+                Err(failure) if is_row_error(&failure) => {}
                 Err(failure) => return Err(self.committer.owner().explain(failure, &statements).await),
             }
         }
@@ -137,7 +137,7 @@ impl<'a> TransactionWriter<'a> {
         let next = self.committer.committed().after(one);
         let seq = self
             .resolver()
-            .apply_row_by_row(ReplayedRows::OfStream(one), transaction, next, one.commit_us)
+            .apply_row_by_row(ReplayedRows::Streamed(one), transaction, next, one.commit_us)
             .await;
         seq.map(drop).map_err(|error| error.in_transaction(&gtid))
     }

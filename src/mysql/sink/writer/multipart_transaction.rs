@@ -11,10 +11,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
-use crate::flow::join::joined;
+use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
-use crate::mysql::sink::committer::HEARTBEAT_EVERY;
-use crate::mysql::sink::conflicts::resolver::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
+use crate::mysql::sink::committer::HEARTBEAT_INTERVAL;
+use crate::mysql::sink::conflicts::resolver::{ReplayedRows, RowConflicts, SourceTransaction, is_row_error};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::target_tables::PREFER_SQL;
@@ -101,7 +101,7 @@ impl<'a> MultipartTransaction<'a> {
         };
         match outcome {
             Ok(()) => Ok(()),
-            Err(failure) if !is_of_a_row(&failure) || self.writer.tables.ask_for_whole_images(&part) => {
+            Err(failure) if !is_row_error(&failure) || self.writer.tables.request_full_images(&part) => {
                 Err(self.writer.committer.abort(failure).await)
             }
             Err(_) if has_events && !self.writer.conflicts.is_paired() => self.apply_as_sql(&part).await,
@@ -151,11 +151,11 @@ impl<'a> MultipartTransaction<'a> {
     async fn join(&mut self, mut task: PartTask) -> Result<Result<(), GroupFailure>, Error> {
         let (session, outcome) = loop {
             tokio::select! {
-                ended = &mut task => break joined(ended),
-                () = sleep(HEARTBEAT_EVERY) => self.writer.committer.keep_alive().await?,
+                ended = &mut task => break unwrap_join(ended),
+                () = sleep(HEARTBEAT_INTERVAL) => self.writer.committer.keep_alive().await?,
             }
         };
-        self.queue.give_back(self.writer.committer.replace_session(session));
+        self.queue.release(self.writer.committer.replace_session(session));
         Ok(outcome)
     }
 
@@ -171,10 +171,10 @@ impl<'a> MultipartTransaction<'a> {
         let statements = self.writer.tables.statements(part, PREFER_SQL, limits)?;
         match self.writer.committer.session().execute(&statements).await {
             Ok(()) => {
-                self.writer.tables.row_events_were_refused(self.writer.committer.owner());
+                self.writer.tables.on_row_events_refused(self.writer.committer.owner());
                 Ok(())
             }
-            Err(failure) if is_of_a_row(&failure) => self.apply_row_by_row(part).await,
+            Err(failure) if is_row_error(&failure) => self.apply_row_by_row(part).await,
             Err(failure) => Err(self.writer.committer.abort(failure).await),
         }
     }
@@ -191,7 +191,7 @@ impl<'a> MultipartTransaction<'a> {
         let outcome = self
             .writer
             .resolver()
-            .write_rows(ReplayedRows::OfStream(part), &mut conflicts)
+            .write_rows(ReplayedRows::Streamed(part), &mut conflicts)
             .await;
         let outcome = match outcome {
             Err(error) if conflicts.is_empty() => {

@@ -13,12 +13,12 @@ use std::collections::VecDeque;
 use mysql_async::binlog::events::BinlogEventHeader;
 use mysql_common::binlog::events::Event;
 
-use crate::core::ddl::scope::Touch;
+use crate::core::ddl::scope::TableImpact;
 use crate::core::ids::JobName;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Change, memory_bytes};
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
@@ -26,10 +26,10 @@ use crate::core::stream::schema_change::DdlStep;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::binlog::details::DetailReader;
-use crate::mysql::source::binlog::event::{self, Damaged, FLAG_IGNORABLE, Query, Verb, kind};
+use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
-use crate::mysql::source::binlog::hidden_writes::{self, Doubt, OtherTables};
-use crate::mysql::source::binlog::listing::whole_offset;
+use crate::mysql::source::binlog::hidden_writes::{self, OtherTables, WriteRisk};
+use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::mariadb;
 use crate::mysql::source::binlog::marks::{Mark, TransactionHead, TransactionMarks};
 use crate::mysql::source::binlog::origin_mark;
@@ -43,7 +43,7 @@ use crate::mysql::source::binlog::xid::{self, XaStatement, Xid};
 
 #[derive(Debug)]
 struct OpenTransaction {
-    gtid: Gtid,
+    gtid: TransactionId,
     commit_us: u64,
     /// Whether an operator asked to skip this transaction. If so, its rows are not decoded, and it is emitted without changes.
     is_skipped: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Assembler {
     /// Events that must be emitted before the next binlog event is accepted.
     ready: VecDeque<ReaderEvent>,
     /// Transactions that an operator asked to skip.
-    skips: GtidSet,
+    skips: TransactionSet,
     /// A statement that must be converted to UTF-8 before the next event is taken.
     unconverted: Option<Statement<'static>>,
     /// A change in statement format that must be checked on the source before the next event is taken.
@@ -80,7 +80,7 @@ pub(crate) struct Assembler {
     meta_schema: String,
     /// The job in the opposite direction, which writes to this server. Its progress updates are emitted as `Acknowledged`.
     reverse_job: Option<JobName>,
-    /// See `only_observe`.
+    /// See `set_observe_only`.
     is_observing: bool,
     /// `None` unless the sink publishes the binlog location of each row.
     details: Option<DetailReader>,
@@ -99,7 +99,7 @@ impl Assembler {
             open: None,
             prepared: PreparedTransactions::default(),
             ready: VecDeque::new(),
-            skips: GtidSet::default(),
+            skips: TransactionSet::default(),
             unconverted: None,
             unchecked: None,
             meta_schema: META_SCHEMA_DEFAULT.to_owned(),
@@ -117,7 +117,7 @@ impl Assembler {
 
     /// From now on, reports who wrote each transaction and where its rows are in the binlog, and emits schema changes with their
     /// original text.
-    pub(crate) fn tell_details(&mut self, with_queries: bool) {
+    pub(crate) fn enable_details(&mut self, with_queries: bool) {
         self.details = Some(DetailReader::new(with_queries));
     }
 
@@ -128,13 +128,13 @@ impl Assembler {
 
     /// Configures the assembler for changes that are only observed, never applied. In this mode it skips all statements and any
     /// rows that do not match the known table definition. These would otherwise end the stream or be refused.
-    pub(crate) fn only_observe(&mut self) {
+    pub(crate) fn set_observe_only(&mut self) {
         self.is_observing = true;
     }
 
     /// From now on, emits these transactions without their changes. Their schema changes are still emitted, because only the sink
     /// knows how skipping one affects later rows.
-    pub(crate) fn skip(&mut self, skips: GtidSet) {
+    pub(crate) fn skip(&mut self, skips: TransactionSet) {
         self.skips = skips;
     }
 
@@ -152,20 +152,20 @@ impl Assembler {
         self.ready.pop_front()
     }
 
-    /// Returns the statement that is waiting for conversion to UTF-8, if any. `take_converted` continues with it.
+    /// Returns the statement that is waiting for conversion to UTF-8, if any. `resume_converted` continues with it.
     pub(crate) fn unconverted(&self) -> Option<&Statement<'static>> {
         self.unconverted.as_ref()
     }
 
     /// Continues with the waiting statement; `in_utf8` is `None` if the source cannot convert it.
-    pub(crate) fn take_converted(&mut self, in_utf8: Option<String>) -> Assembled {
+    pub(crate) fn resume_converted(&mut self, in_utf8: Option<String>) -> Assembled {
         match self.unconverted.take() {
             Some(statement) => self.read_statement(&statement.converted(in_utf8)),
             None => Ok(None),
         }
     }
 
-    /// Returns the tables and end position of the statement that is waiting for `take_checked`; `None` if no statement is
+    /// Returns the tables and end position of the statement that is waiting for `resume_checked`; `None` if no statement is
     /// waiting.
     pub(crate) fn unchecked(&self) -> Option<(&OtherTables, BinlogPosition)> {
         let (statement, tables) = self.unchecked.as_ref()?;
@@ -173,31 +173,35 @@ impl Assembler {
     }
 
     /// Completes the check of the pending statement: skips the statement if `doubt` is `None`, and fails otherwise.
-    pub(crate) fn take_checked(&mut self, doubt: Option<Doubt>) -> Assembled {
+    pub(crate) fn resume_checked(&mut self, doubt: Option<WriteRisk>) -> Assembled {
         match (self.unchecked.take(), doubt) {
-            (Some((statement, _)), Some(doubt)) => Err(self.not_replicable(Touch::Rows, &doubt.fix(), &statement)),
+            (Some((statement, _)), Some(doubt)) => Err(self.not_replicable(TableImpact::Rows, &doubt.fix(), &statement)),
             _ => Ok(None),
         }
     }
 
-    pub(crate) fn take(&mut self, event: &Event) -> Assembled {
+    pub(crate) fn push(&mut self, event: &Event) -> Assembled {
         // An artificial event, which the server generates for the dump, has no position and may have no checksum.
         if event.header().log_pos() != 0 || self.open.is_some() && event.header().event_type_raw() > kind::ROTATE {
-            event::verify_checksum(event).map_err(|error| self.damaged(error))?;
+            event::verify_checksum(event).map_err(|error| self.corrupt(error))?;
         }
-        match self.marks.read(event).map_err(|error| self.damaged(error))? {
+        match self.marks.read(event).map_err(|error| self.corrupt(error))? {
             Mark::Known => Ok(None),
             Mark::Reused(gtid) => self.ignore_reused(&gtid, event),
             Mark::Begin(head) => {
-                self.details.iter_mut().for_each(|details| details.note(event));
+                self.details.iter_mut().for_each(|details| details.record(event));
                 self.begin(*head)
             }
             Mark::None => {
-                let filler = if self.is_between() { self.marks.filler(event) } else { None };
-                let Some((gtid, commit_us)) = filler else {
-                    return self.read(event, self.marks.place().offset);
+                let filler = if self.is_at_boundary() {
+                    self.marks.filler(event)
+                } else {
+                    None
                 };
-                let position = self.marks.place().clone();
+                let Some((gtid, commit_us)) = filler else {
+                    return self.read(event, self.marks.position().offset);
+                };
+                let position = self.marks.position().clone();
                 self.ready.push_back(ReaderEvent::Commit { position });
                 Ok(Some(ReaderEvent::Begin { gtid, commit_us }))
             }
@@ -206,7 +210,7 @@ impl Assembler {
 
     /// Handles a transaction that reuses an earlier GTID. The job's position cannot distinguish the two, so the later transaction
     /// cannot be replicated. It is ignored if it does not affect the job's tables, and refused otherwise.
-    fn ignore_reused(&self, gtid: &Gtid, event: &Event) -> Assembled {
+    fn ignore_reused(&self, gtid: &TransactionId, event: &Event) -> Assembled {
         let is_relevant = match event.header().event_type_raw() {
             kind::TABLE_MAP => table_map::is_in_scope(&self.scope, event.data()),
             kind::QUERY => !Query::read(event.data()).is_ok_and(|query| {
@@ -231,7 +235,7 @@ impl Assembler {
 
     /// Processes the next event inside a compressed transaction. These events have no position or checksum of their own, so `end`
     /// gives the end of the whole transaction.
-    pub(crate) fn take_inner(&mut self, event: &Event, end: u64) -> Assembled {
+    pub(crate) fn push_inner(&mut self, event: &Event, end: u64) -> Assembled {
         let is_outer = matches!(
             event.header().event_type_raw(),
             kind::GTID
@@ -247,10 +251,10 @@ impl Assembler {
         if is_outer {
             return Err(self.broken("an event type that is not allowed in a compressed transaction"));
         }
-        if self.marks.is_in_known() {
+        if self.marks.is_duplicate() {
             return Ok(None);
         }
-        let end = whole_offset(self.marks.place().offset, end);
+        let end = full_offset(self.marks.position().offset, end);
         self.read(event, end)
     }
 
@@ -258,7 +262,7 @@ impl Assembler {
         let Some(details) = &mut self.details else {
             return self.assemble(event, end);
         };
-        details.note(event);
+        details.record(event);
         let Some(assembled) = self.assemble(event, end)? else {
             return Ok(None);
         };
@@ -274,7 +278,7 @@ impl Assembler {
         let (header, body) = (event.header(), event.data());
         match header.event_type_raw() {
             compressed @ kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => {
-                let (plain_kind, plain) = mariadb::inflated(compressed, body).map_err(|error| self.damaged(error))?;
+                let (plain_kind, plain) = mariadb::inflated(compressed, body).map_err(|error| self.corrupt(error))?;
                 self.assemble_plain(plain_kind, header, &plain, end)
             }
             plain_kind => self.assemble_plain(plain_kind, header, body, end),
@@ -309,7 +313,7 @@ impl Assembler {
                 if event_kind == kind::ROTATE && header.log_pos() != 0 {
                     self.maps.clear();
                 }
-                Ok(self.is_between().then(|| ReaderEvent::Position {
+                Ok(self.is_at_boundary().then(|| ReaderEvent::Position {
                     position: self.position(end),
                 }))
             }
@@ -346,11 +350,11 @@ impl Assembler {
     fn table_map(&mut self, body: &[u8]) -> Assembled {
         let open = self.open.as_ref();
         let of = open.map(|open| (&open.gtid, open.xid.is_some()));
-        match self.maps.learn(&self.scope, of, body) {
+        match self.maps.register(&self.scope, of, body) {
             Ok(()) => Ok(None),
-            Err(MapError::Damaged(error)) => Err(self.damaged(error)),
+            Err(MapError::Damaged(error)) => Err(self.corrupt(error)),
             Err(MapError::Mismatch { .. }) if self.is_observing => {
-                self.maps.ignore(table_id(body).map_err(|error| self.damaged(error))?);
+                self.maps.ignore(table_id(body).map_err(|error| self.corrupt(error))?);
                 Ok(None)
             }
             Err(MapError::Mismatch { object, found, expected }) => Err(self.refused(
@@ -362,7 +366,7 @@ impl Assembler {
     }
 
     fn rows(&mut self, event_kind: u8, body: &[u8]) -> Assembled {
-        let id = table_id(body).map_err(|error| self.damaged(error))?;
+        let id = table_id(body).map_err(|error| self.corrupt(error))?;
         if id == TABLE_ID_NONE {
             return Ok(None);
         }
@@ -371,7 +375,7 @@ impl Assembler {
         };
         let Some(table) = table else { return Ok(None) };
         if table.id == origin_mark::PROGRESS {
-            return Ok(self.note_progress(id, event_kind, body));
+            return Ok(self.record_progress(id, event_kind, body));
         }
         let name = &table.schema.name;
         if table.id == GHOST {
@@ -396,7 +400,7 @@ impl Assembler {
     /// Extracts the origin from a change to the meta schema's progress table. Such a change shows that `peer` wrote the open
     /// transaction. The origin is emitted immediately if it comes from the mark at the start of the transaction, and at the
     /// commit if it comes from the progress update.
-    fn note_progress(&mut self, table_id: u64, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
+    fn record_progress(&mut self, table_id: u64, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
         if !self.maps.is_in_schema(table_id, &self.meta_schema, self.scope.is_folding()) {
             return None;
         }
@@ -453,8 +457,8 @@ impl Assembler {
         Ok(Some(commit))
     }
 
-    fn query(&mut self, query: Result<Query<'_>, Damaged>, seconds: u32, end: u64) -> Assembled {
-        let query = &query.map_err(|error| self.damaged(error))?;
+    fn query(&mut self, query: Result<Query<'_>, CorruptEvent>, seconds: u32, end: u64) -> Assembled {
+        let query = &query.map_err(|error| self.corrupt(error))?;
         let Some(open) = &mut self.open else {
             return Err(self.broken(redactable!("a statement outside of a transaction: `{}`", query.excerpt())));
         };
@@ -520,25 +524,25 @@ impl Assembler {
                 self.marks.end(&mut ddl.gtid, end);
                 Ok(Some(ReaderEvent::Ddl(ddl)))
             }
-            Effect::Refused(Touch::Definition) if open.is_skipped => Err(Error::NotSkippable {
+            Effect::Refused(TableImpact::Definition) if open.is_skipped => Err(Error::NotSkippable {
                 gtid: open.gtid.to_string(),
-                statement: statement.shown().0,
+                statement: statement.excerpt().0,
                 reason: "it changes the definition of a replicated table in a way that peer cannot interpret".into(),
             }),
             Effect::Refused(_) if open.is_skipped => self.commit(end),
-            Effect::Refused(Touch::Rows) if open.is_in_body => self.statement_rows(statement),
-            Effect::Refused(touch) => Err(self.not_replicable(touch, &Doubt::Text.fix(), statement)),
+            Effect::Refused(TableImpact::Rows) if open.is_in_body => self.statement_rows(statement),
+            Effect::Refused(touch) => Err(self.not_replicable(touch, &WriteRisk::Text.fix(), statement)),
         }
     }
 
     /// Handles a statement-format change that accessed one of the job's schemas.
     fn statement_rows(&mut self, statement: &Statement<'_>) -> Assembled {
-        match hidden_writes::judge(statement, &self.scope) {
+        match hidden_writes::classify(statement, &self.scope) {
             Ok(tables) => {
                 self.unchecked = tables.map(|tables| (statement.clone().into_owned(), tables));
                 Ok(None)
             }
-            Err(doubt) => Err(self.not_replicable(Touch::Rows, &doubt.fix(), statement)),
+            Err(doubt) => Err(self.not_replicable(TableImpact::Rows, &doubt.fix(), statement)),
         }
     }
 
@@ -621,14 +625,14 @@ impl Assembler {
     }
 
     /// Ends the open transaction, along with the prepared XA transaction that it commits or rolls back.
-    fn resolved(&mut self, prepared: Gtid, end: u64) -> ReaderEvent {
+    fn resolved(&mut self, prepared: TransactionId, end: u64) -> ReaderEvent {
         self.close(end);
         let position = self.position(end);
         ReaderEvent::Resolved { position, prepared }
     }
 
     /// Reassigns the changes that were held for `gtid` to transaction `own`.
-    fn release(&self, gtid: Gtid, own: &Gtid) -> ReaderEvent {
+    fn release(&self, gtid: TransactionId, own: &TransactionId) -> ReaderEvent {
         let covered = self.scope.covered(own);
         ReaderEvent::Release { gtid, covered }
     }
@@ -666,13 +670,13 @@ impl Assembler {
         }
     }
 
-    fn is_between(&self) -> bool {
+    fn is_at_boundary(&self) -> bool {
         self.open.is_none()
     }
 
     fn position(&self, offset: u64) -> BinlogPosition {
         BinlogPosition {
-            file: self.marks.place().file.clone(),
+            file: self.marks.position().file.clone(),
             offset,
         }
     }
@@ -681,7 +685,7 @@ impl Assembler {
         self.open.as_ref().map_or_else(|| "none".into(), |open| open.gtid.to_string())
     }
 
-    fn damaged(&self, error: Damaged) -> Error {
+    fn corrupt(&self, error: CorruptEvent) -> Error {
         self.broken(error.to_string())
     }
 
@@ -704,13 +708,13 @@ impl Assembler {
     }
 
     /// Returns the error for a statement that cannot be replicated. `rows_fix` is the advice for a change in statement format.
-    fn not_replicable(&self, touch: Touch, rows_fix: &str, statement: &Statement<'_>) -> Error {
+    fn not_replicable(&self, touch: TableImpact, rows_fix: &str, statement: &Statement<'_>) -> Error {
         let (what, fix) = match touch {
-            Touch::Rows => ("a change in statement format", rows_fix),
-            Touch::Definition => ("a definition change of a replicated table", COPY_AGAIN),
-            Touch::Unclear | Touch::No => ("a statement that is not understood", COPY_AGAIN),
+            TableImpact::Rows => ("a change in statement format", rows_fix),
+            TableImpact::Definition => ("a definition change of a replicated table", COPY_AGAIN),
+            TableImpact::Unclear | TableImpact::No => ("a statement that is not understood", COPY_AGAIN),
         };
-        let (text, schema) = statement.shown();
+        let (text, schema) = statement.excerpt();
         let found = redactable!("{what}, `{}` in schema `{schema}`", text);
         self.refused(found, "row changes, or schema changes that peer can apply", fix)
     }
@@ -786,31 +790,31 @@ mod tests {
         let mut assembler = assembler();
         events
             .iter()
-            .find_map(|event| assembler.take(event).err())
+            .find_map(|event| assembler.push(event).err())
             .expect("one of the events is refused")
     }
 
     #[test]
-    fn a_transaction_elsewhere_begins_and_commits_and_nothing_more() {
+    fn unrelated_transaction_is_empty() {
         let mut assembler = assembler();
-        assert!(matches!(assembler.take(&gtid(1)), Ok(Some(ReaderEvent::Begin { .. }))));
-        assert!(matches!(assembler.take(&query("", "BEGIN")), Ok(None)));
+        assert!(matches!(assembler.push(&gtid(1)), Ok(Some(ReaderEvent::Begin { .. }))));
+        assert!(matches!(assembler.push(&query("", "BEGIN")), Ok(None)));
         assert!(matches!(
-            assembler.take(&statement("INSERT INTO y VALUES (1)", &["x"])),
+            assembler.push(&statement("INSERT INTO y VALUES (1)", &["x"])),
             Ok(None)
         ));
         assert!(
-            matches!(assembler.take(&event(kind::XID, 0, 300, &[0; 8])), Ok(Some(ReaderEvent::Commit { position })) if position.offset == 300)
+            matches!(assembler.push(&event(kind::XID, 0, 300, &[0; 8])), Ok(Some(ReaderEvent::Commit { position })) if position.offset == 300)
         );
-        assert!(assembler.take(&gtid(2)).unwrap().is_some());
+        assert!(assembler.push(&gtid(2)).unwrap().is_some());
         assert!(matches!(
-            assembler.take(&query("x", "CREATE TABLE y (a INT)")),
+            assembler.push(&query("x", "CREATE TABLE y (a INT)")),
             Ok(Some(ReaderEvent::Commit { .. }))
         ));
     }
 
     #[test]
-    fn a_change_in_statement_format_is_skipped_only_when_it_wrote_nowhere_near() {
+    fn statement_format_change_is_skipped_only_if_unrelated() {
         let refused = [
             statement("INSERT INTO x.a_view VALUES (1)", &["s"]),
             statement("INSERT INTO x.has_a_trigger VALUES (1)", &["x", "s"]),
@@ -820,7 +824,7 @@ mod tests {
             let mut assembler = assembler();
             last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), event]);
             assert!(assembler.unchecked().is_some(), "only the source can tell");
-            let error = assembler.take_checked(Some(Doubt::Text)).unwrap_err();
+            let error = assembler.resume_checked(Some(WriteRisk::Text)).unwrap_err();
             assert!(error.to_string().contains("statement format"), "{error}");
             assert_eq!(error.disposition(), Disposition::Fatal);
         }
@@ -833,12 +837,12 @@ mod tests {
         };
         let mut assembler = assembler();
         last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), load("x")]);
-        let error = assembler.take(&load("s")).unwrap_err();
+        let error = assembler.push(&load("s")).unwrap_err();
         assert!(error.message().reveal().contains("LOAD DATA INFILE 'f'"), "{error}");
     }
 
     #[test]
-    fn a_transaction_that_is_not_closed_is_noticed_at_the_next() {
+    fn detects_unterminated_transaction() {
         let error = refusal(&[gtid(1), query("", "BEGIN"), gtid(2)]);
         assert!(
             error.to_string().contains("11111111-1111-1111-1111-111111111111:1"),
@@ -848,7 +852,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_replicated_is_refused_with_its_gtid_and_text() {
+    fn unsupported_statement_error_has_gtid_and_text() {
         for (statement, word) in [
             ("ALTER TABLE s.t DISCARD TABLESPACE", "definition"),
             ("UPDATE s.t SET c0 = 1", "statement format"),
@@ -874,10 +878,10 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_change_of_a_replicated_table_is_one_event_with_its_gtid_and_session() {
+    fn ddl_is_one_event_with_gtid_and_session() {
         let mut assembler = assembler();
-        assembler.take(&gtid(7)).unwrap();
-        let Ok(Some(ReaderEvent::Ddl(ddl))) = assembler.take(&query("s", "ALTER TABLE t ADD c INT")) else {
+        assembler.push(&gtid(7)).unwrap();
+        let Ok(Some(ReaderEvent::Ddl(ddl))) = assembler.push(&query("s", "ALTER TABLE t ADD c INT")) else {
             panic!("no schema change")
         };
         assert_eq!(ddl.gtid.to_string(), "11111111-1111-1111-1111-111111111111:7");
@@ -894,7 +898,7 @@ mod tests {
 
     /// Feeds all events to the assembler, and returns the last event that it emits.
     fn last_of(assembler: &mut Assembler, events: &[Event]) -> Option<ReaderEvent> {
-        events.iter().map(|event| assembler.take(event).unwrap()).last().unwrap()
+        events.iter().map(|event| assembler.push(event).unwrap()).last().unwrap()
     }
 
     fn prepare(assembler: &mut Assembler, number: u64, digits: &str, name: &[u8]) -> Option<ReaderEvent> {
@@ -904,7 +908,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_transactions_wait_for_their_own_end_in_any_order() {
+    fn prepared_transactions_resolve_in_any_order() {
         let mut assembler = assembler();
         for (number, digits, name) in [(1, "61", b"a"), (2, "62", b"b")] {
             let prepared = prepare(&mut assembler, number, digits, name);
@@ -912,7 +916,7 @@ mod tests {
                 matches!(&prepared, Some(ReaderEvent::Prepared { position, xid }) if position.offset == 250 && xid.to_string().contains(digits)),
                 "{prepared:?}"
             );
-            assert!(assembler.is_between());
+            assert!(assembler.is_at_boundary());
         }
         for (number, end, prepared_by) in [(3, "XA ROLLBACK X'61',X'',1", 1), (4, "XA COMMIT X'62',X'',1", 2)] {
             let first = last_of(&mut assembler, &[gtid(number), query("", end)]);
@@ -930,7 +934,7 @@ mod tests {
     }
 
     #[test]
-    fn one_phase_is_an_ordinary_transaction_and_a_rollback_of_an_unknown_one_nothing() {
+    fn handles_one_phase_commit_and_unknown_rollback() {
         let mut assembler = assembler();
         let start = query("", "XA START X'61',X'',1");
         last_of(&mut assembler, &[gtid(1), start, xa_prepare(true, b"a")]);
@@ -941,9 +945,9 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_transaction_that_is_skipped_still_waits_for_its_end() {
+    fn skipped_xa_transaction_stays_prepared() {
         let mut assembler = assembler();
-        assembler.skip(GtidSet::parse("11111111-1111-1111-1111-111111111111:1:5").unwrap());
+        assembler.skip(TransactionSet::parse("11111111-1111-1111-1111-111111111111:1:5").unwrap());
         let prepared = prepare(&mut assembler, 1, "61", b"a");
         assert!(matches!(prepared, Some(ReaderEvent::Prepared { .. })), "{prepared:?}");
         let first = last_of(&mut assembler, &[gtid(2), query("", "XA COMMIT X'61',X'',1")]);
@@ -954,7 +958,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_inside_an_xa_transaction_are_held_and_released_by_its_end() {
+    fn xa_rows_are_buffered_until_commit() {
         let mut assembler = assembler();
         let rows = || {
             let (table, after) = (SchemaId(0), Row(vec![0; 9].into()));
@@ -984,55 +988,55 @@ mod tests {
             "{release:?}"
         );
         assert!(matches!(assembler.next_ready(), Some(ReaderEvent::Commit { .. })));
-        assembler.take(&gtid(4)).unwrap();
+        assembler.push(&gtid(4)).unwrap();
         assert!(matches!(assembler.changes(rows()), Ok(Some(ReaderEvent::Changes { .. }))));
     }
 
     #[test]
-    fn the_commit_of_an_unknown_one_passes_up_to_the_mark_of_the_start_only() {
+    fn unknown_xa_commit_is_accepted_only_before_copy_mark() {
         let mut assembler = assembler();
         assembler.set_copied_until(Some(assembler.position(200)));
         let unknown = query("", "XA COMMIT X'61',X'',1");
         let passed = last_of(&mut assembler, &[gtid(1), unknown.clone()]);
         assert!(matches!(passed, Some(ReaderEvent::Commit { .. })), "{passed:?}");
         assembler.set_copied_until(Some(assembler.position(199)));
-        assembler.take(&gtid(2)).unwrap();
-        let error = assembler.take(&unknown).unwrap_err();
+        assembler.push(&gtid(2)).unwrap();
+        let error = assembler.push(&unknown).unwrap_err();
         assert!(error.message().reveal().contains("XA COMMIT X'61',X'',1"), "{error}");
     }
 
     #[test]
-    fn a_table_made_elsewhere_with_its_rows_is_skipped_as_one_transaction() {
+    fn unrelated_create_select_is_skipped() {
         let mut assembler = assembler();
-        assembler.take(&gtid(1)).unwrap();
+        assembler.push(&gtid(1)).unwrap();
         let made = query("x", "CREATE TABLE `y` (a INT) START TRANSACTION");
-        assert!(matches!(assembler.take(&made), Ok(None)));
+        assert!(matches!(assembler.push(&made), Ok(None)));
         let end = event(kind::XID, 0, 300, &[0; 8]);
-        assert!(matches!(assembler.take(&end), Ok(Some(ReaderEvent::Commit { .. }))));
+        assert!(matches!(assembler.push(&end), Ok(Some(ReaderEvent::Commit { .. }))));
     }
 
     #[test]
-    fn an_unknown_event_with_the_ignorable_flag_is_skipped() {
-        assert!(matches!(assembler().take(&event(77, FLAG_IGNORABLE, 0, &[])), Ok(None)));
+    fn unknown_event_with_the_ignorable_flag_is_skipped() {
+        assert!(matches!(assembler().push(&event(77, FLAG_IGNORABLE, 0, &[])), Ok(None)));
     }
 
     #[test]
-    fn a_compressed_transaction_holds_no_beginning_of_another() {
+    fn nested_begin_in_compressed_transaction_is_rejected() {
         let mut assembler = assembler();
-        assembler.take(&gtid(1)).unwrap();
-        let error = assembler.take_inner(&gtid(2), 500).unwrap_err();
+        assembler.push(&gtid(1)).unwrap();
+        let error = assembler.push_inner(&gtid(2), 500).unwrap_err();
         assert_eq!(error.disposition(), Disposition::Retry, "{error}");
     }
 
     #[test]
-    fn an_idle_source_reports_its_position_between_transactions_only() {
+    fn position_is_reported_only_between_transactions() {
         let mut assembler = assembler();
         let heartbeat_event = event(kind::HEARTBEAT, 0, 0, b"binlog.000007");
-        let Ok(Some(ReaderEvent::Position { position })) = assembler.take(&heartbeat_event) else {
+        let Ok(Some(ReaderEvent::Position { position })) = assembler.push(&heartbeat_event) else {
             panic!("no position")
         };
         assert_eq!(position.file, "binlog.000007");
-        assembler.take(&gtid(1)).unwrap();
-        assert!(matches!(assembler.take(&heartbeat_event), Ok(None)));
+        assembler.push(&gtid(1)).unwrap();
+        assert!(matches!(assembler.push(&heartbeat_event), Ok(None)));
     }
 }

@@ -13,7 +13,7 @@ use crate::mysql::source::session;
 const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the statement in UTF-8; `None` if it cannot be converted, or if its meaning would change.
-pub(crate) async fn in_utf8(database: &DatabaseSpec, statement: &Statement<'_>) -> Result<Option<String>, Error> {
+pub(crate) async fn convert_to_utf8(database: &DatabaseSpec, statement: &Statement<'_>) -> Result<Option<String>, Error> {
     if statement.text().len() > BYTES_MAX {
         return Ok(None);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mysql_common::binlog::events::Event;
 
-use crate::core::stream::log_details::{LogAuthor, RowPlace};
+use crate::core::stream::log_details::{LogAuthor, RowLocation};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::source::binlog::event::kind;
 
@@ -35,7 +35,7 @@ impl DetailReader {
         self.author
     }
 
-    pub(crate) fn note(&mut self, event: &Event) {
+    pub(crate) fn record(&mut self, event: &Event) {
         let body = event.data();
         match event.header().event_type_raw() {
             kind::GTID | kind::TAGGED_GTID | kind::ANONYMOUS_GTID | kind::MARIADB_GTID => {
@@ -67,6 +67,6 @@ impl DetailReader {
         // An event inside of a compressed transaction has no position of its own.
         let length = if header.log_pos() == 0 { 0 } else { header.event_size() };
         let offset = end.saturating_sub(length.into());
-        Some(ReaderEvent::RowsAt(self.author, RowPlace { offset, row: 0, query }))
+        Some(ReaderEvent::RowsAt(self.author, RowLocation { offset, row: 0, query }))
     }
 }

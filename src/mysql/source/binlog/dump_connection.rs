@@ -13,16 +13,16 @@ use mysql_common::packets::{ComRegisterSlave, Sid};
 use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::SourceId;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::DumpStart;
 use crate::core::stream::position::FIRST_EVENT;
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::flavor::Flavor;
-use crate::mysql::login::{ClientTerms, Greeted, serialized};
+use crate::mysql::login::{ClientOptions, PendingLogin, serialized};
 use crate::mysql::packet_socket::PacketSocket;
-use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
+use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
 
 /// The largest packet MySQL can send.
 const PACKET_BYTES_MAX: u32 = 1 << 30;
@@ -46,7 +46,7 @@ impl std::fmt::Debug for DumpConnection {
 
 impl DumpConnection {
     pub(crate) async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
-        let terms = ClientTerms {
+        let terms = ClientOptions {
             capabilities: CapabilityFlags::CLIENT_PROTOCOL_41
                 | CapabilityFlags::CLIENT_SECURE_CONNECTION
                 | CapabilityFlags::CLIENT_LONG_PASSWORD
@@ -55,7 +55,7 @@ impl DumpConnection {
             packet_bytes_max: PACKET_BYTES_MAX,
         };
         let credentials = credentials_of(spec)?;
-        let entered = Greeted::connect(spec).await?.log_in(&credentials, terms).await?;
+        let entered = PendingLogin::connect(spec).await?.log_in(&credentials, terms).await?;
         Ok(Self {
             packets: entered.packets,
             feed: DumpFeed::new(),
@@ -94,7 +94,7 @@ impl DumpConnection {
     }
 
     /// The next event. Cancel-safe: a dropped call loses nothing.
-    pub(crate) async fn next(&mut self) -> Result<Delivered, Error> {
+    pub(crate) async fn next(&mut self) -> Result<FeedItem, Error> {
         self.next_with(|_| ()).await
     }
 
@@ -104,7 +104,7 @@ impl DumpConnection {
     }
 
     /// Like `next`, but also passes all received bytes to `copy`.
-    pub(crate) async fn next_with(&mut self, mut copy: impl FnMut(&[u8])) -> Result<Delivered, Error> {
+    pub(crate) async fn next_with(&mut self, mut copy: impl FnMut(&[u8])) -> Result<FeedItem, Error> {
         loop {
             // The driver's parser panics on some damaged events; that must not end the task.
             let step = catch_unwind(AssertUnwindSafe(|| self.feed.step()));
@@ -124,7 +124,7 @@ impl DumpConnection {
     }
 
     /// When bytes were last received, whether or not they completed an event.
-    pub(crate) fn heard_at(&self) -> Instant {
+    pub(crate) fn last_received_at(&self) -> Instant {
         self.heard_at
     }
 
@@ -134,7 +134,7 @@ impl DumpConnection {
     }
 
     async fn ok(&mut self, operation: &'static str) -> Result<(), Error> {
-        match self.packets.answer(operation).await?.first() {
+        match self.packets.read_response(operation).await?.first() {
             Some(0) => Ok(()),
             _ => Err(self.packets.lost(&format!("an unexpected response to {operation}"))),
         }
@@ -142,7 +142,7 @@ impl DumpConnection {
 }
 
 /// Converts the set to the driver's form, in which the end of an interval is exclusive.
-fn sids(set: &GtidSet) -> Vec<Sid<'static>> {
+fn sids(set: &TransactionSet) -> Vec<Sid<'static>> {
     let sid = |(source, intervals): (&SourceId, &[(u64, u64)])| {
         let SourceId::Server { uuid, tag } = source else { return None };
         let intervals = intervals.iter().map(|(first, last)| GnoInterval::new(*first, last + 1));
@@ -160,8 +160,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_and_exclusive_ends_reach_the_driver() {
-        let set = GtidSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-3:mytag:5").unwrap();
+    fn converts_tags_and_intervals_for_driver() {
+        let set = TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-3:mytag:5").unwrap();
         let text: Vec<_> = sids(&set).iter().map(ToString::to_string).collect();
         assert_eq!(
             text,

@@ -9,7 +9,7 @@ use mysql_common::binlog::EventStreamReader;
 use mysql_common::binlog::consts::{BinlogChecksumAlg, BinlogVersion};
 use mysql_common::binlog::events::{BinlogEventHeader, Event};
 
-use crate::mysql::source::binlog::event::{Damaged, kind};
+use crate::mysql::source::binlog::event::{CorruptEvent, kind};
 use crate::mysql::source::binlog::payload::Payload;
 
 /// Maximum size of a packet that is not an event, such as an error message.
@@ -37,11 +37,11 @@ pub(crate) enum FeedError {
     #[error("error {code}")]
     Server { code: u16, message: String },
     #[error(transparent)]
-    Damaged(#[from] Damaged),
+    Damaged(#[from] CorruptEvent),
 }
 
 #[derive(Debug)]
-pub(crate) enum Delivered {
+pub(crate) enum FeedItem {
     Event(Event),
     /// An event inside a compressed transaction that ends at this file offset. The last event is delivered only after the
     /// transaction's checksum is verified.
@@ -90,7 +90,7 @@ impl DumpFeed {
     }
 
     /// The next event. `None` if more bytes are needed.
-    pub(crate) fn step(&mut self) -> Result<Option<Delivered>, FeedError> {
+    pub(crate) fn step(&mut self) -> Result<Option<FeedItem>, FeedError> {
         loop {
             self.unpack();
             if self.payload.is_some() {
@@ -113,7 +113,7 @@ impl DumpFeed {
                 }
                 return delivered;
             } else if self.is_too_long() {
-                return Err(Damaged("an event that is longer than its declared length").into());
+                return Err(CorruptEvent("an event that is longer than its declared length").into());
             } else {
                 return Ok(None);
             }
@@ -131,22 +131,22 @@ impl DumpFeed {
         self.payload.is_none() && self.content.len() > 1 + said
     }
 
-    fn payload_step(&mut self) -> Result<Option<Delivered>, FeedError> {
+    fn payload_step(&mut self) -> Result<Option<FeedItem>, FeedError> {
         let Some(payload) = &mut self.payload else {
             return Ok(None);
         };
         let event = payload.step(&mut self.content, &mut self.events)?;
         let end = payload.end();
-        if payload.is_over() {
+        if payload.is_finished() {
             if !self.is_whole || !self.content.is_empty() {
-                return Err(Damaged("extra bytes after a compressed transaction").into());
+                return Err(CorruptEvent("extra bytes after a compressed transaction").into());
             }
             self.payload = None;
             self.is_whole = false;
         } else if event.is_none() && self.is_whole {
-            return Err(Damaged("a truncated compressed transaction").into());
+            return Err(CorruptEvent("a truncated compressed transaction").into());
         }
-        Ok(event.map(|event| Delivered::Inner(event, end)))
+        Ok(event.map(|event| FeedItem::Inner(event, end)))
     }
 
     /// Moves packet payloads to `content`, up to the end of an event.
@@ -166,7 +166,7 @@ impl DumpFeed {
             if taken == 0 {
                 return;
             }
-            self.make_room();
+            self.reserve();
             // Copy instead of using `split_to`, which would create a reference-counted handle for each packet.
             self.content.extend_from_slice(&self.raw[..taken]);
             self.raw.advance(taken);
@@ -181,7 +181,7 @@ impl DumpFeed {
 
     /// Reserves space for the whole event once its header has arrived. Letting the buffer grow by doubling could temporarily need
     /// three times the event's size.
-    fn make_room(&mut self) {
+    fn reserve(&mut self) {
         let Some(head) = self.content.get(..HEAD_BYTES) else { return };
         let is_plain = head[0] == EVENT && head[TYPE_AT] != kind::TRANSACTION_PAYLOAD;
         let size = u32::from_le_bytes([head[10], head[11], head[12], head[13]]) as usize;
@@ -191,28 +191,31 @@ impl DumpFeed {
         }
     }
 
-    fn packet(&mut self, packet: &[u8]) -> Result<Delivered, FeedError> {
+    fn packet(&mut self, packet: &[u8]) -> Result<FeedItem, FeedError> {
         match packet.first() {
-            Some(&EVENT) => self.event(&packet[1..]).map(Delivered::Event),
+            Some(&EVENT) => self.event(&packet[1..]).map(FeedItem::Event),
             Some(&ERROR) => Err(server_error(packet)),
-            Some(&END) if packet.len() < 8 => Ok(Delivered::End),
-            _ => Err(Damaged("a packet that is not part of a binlog dump").into()),
+            Some(&END) if packet.len() < 8 => Ok(FeedItem::End),
+            _ => Err(CorruptEvent("a packet that is not part of a binlog dump").into()),
         }
     }
 
     fn event(&mut self, bytes: &[u8]) -> Result<Event, FeedError> {
-        const WRONG: Damaged = Damaged("an event that does not match its declared length");
+        const WRONG: CorruptEvent = CorruptEvent("an event that does not match its declared length");
         let size = bytes.get(9..13).ok_or(WRONG)?;
         let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
         let checksum = if self.has_checksum { 4 } else { 0 };
         if size != bytes.len() || size < BinlogEventHeader::LEN + checksum {
             return Err(WRONG.into());
         }
-        let event = self.events.read(bytes).map_err(|_| Damaged("an event that cannot be read"))?;
+        let event = self
+            .events
+            .read(bytes)
+            .map_err(|_| CorruptEvent("an event that cannot be read"))?;
         let event = event.ok_or(WRONG)?;
         if event.header().event_type_raw() == kind::FORMAT_DESCRIPTION {
             let algorithm = event.footer().get_checksum_alg();
-            let algorithm = algorithm.map_err(|_| Damaged("unknown checksum algorithm"))?;
+            let algorithm = algorithm.map_err(|_| CorruptEvent("unknown checksum algorithm"))?;
             self.has_checksum = algorithm == Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32);
         }
         Ok(event)
@@ -222,7 +225,7 @@ impl DumpFeed {
 /// Parses an error packet, with or without an SQLSTATE before the message.
 pub(crate) fn server_error(packet: &[u8]) -> FeedError {
     let Some((&[_, low, high], text)) = packet.split_first_chunk() else {
-        return Damaged("an error packet without an error number").into();
+        return CorruptEvent("an error packet without an error number").into();
     };
     let text = if text.first() == Some(&b'#') {
         text.get(6..).unwrap_or_default()
@@ -240,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_that_never_ends_is_refused_once_it_is_longer_than_it_says() {
+    fn packet_over_declared_length_is_rejected() {
         let mut feed = DumpFeed::new();
         let mut event = vec![EVENT; HEAD_BYTES];
         event[TYPE_AT] = 2;
@@ -307,9 +310,9 @@ mod tests {
             feed.buffer().extend_from_slice(piece);
             while let Some(delivered) = feed.step()? {
                 found.push(match delivered {
-                    Delivered::Event(event) => (event.header().event_type_raw(), 0),
-                    Delivered::Inner(event, end) => (event.header().event_type_raw(), end),
-                    Delivered::End => (0, 0),
+                    FeedItem::Event(event) => (event.header().event_type_raw(), 0),
+                    FeedItem::Inner(event, end) => (event.header().event_type_raw(), end),
+                    FeedItem::End => (0, 0),
                 });
             }
         }
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_the_same_however_their_bytes_arrive() {
+    fn decoding_is_independent_of_read_boundaries() {
         let inner = [rows(100), rows(300_000), event(kind::XID, &[0; 8])];
         let stream = [
             packets(&event(kind::HEARTBEAT, b"binlog.000007")),
@@ -344,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_may_take_several_packets() {
+    fn event_may_span_packets() {
         // Including the leading status byte, the first event fills exactly one packet, and the second exactly two.
         for bytes in [PACKET_FULL - 20, 2 * PACKET_FULL - 20, PACKET_FULL] {
             let stream = [packets(&rows(bytes)), packets(&event(kind::XID, &[0; 8]))].concat();
@@ -354,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_event_takes_its_own_size_while_it_arrives_and_gives_it_back() {
+    fn large_event_buffer_is_sized_and_released() {
         let stream = packets(&rows(5_000_000));
         let mut feed = DumpFeed::new();
         for piece in stream[..stream.len() - 1].chunks(60_000) {
@@ -363,18 +366,18 @@ mod tests {
             assert!(feed.content.capacity() < 5_100_000, "{} bytes", feed.content.capacity());
         }
         feed.buffer().extend_from_slice(&stream[stream.len() - 1..]);
-        assert!(matches!(feed.step(), Ok(Some(Delivered::Event(_)))));
+        assert!(matches!(feed.step(), Ok(Some(FeedItem::Event(_)))));
         assert!(feed.content.capacity() <= CONTENT_KEPT_BYTES);
     }
 
     #[test]
-    fn a_compressed_transaction_is_never_whole_in_memory() {
+    fn compressed_transaction_is_streamed() {
         let inner: Vec<_> = (0..2_000).map(|_| rows(60_000)).chain([event(kind::XID, &[0; 8])]).collect();
         let stream = packets(&compressed(&inner, None));
         let mut feed = DumpFeed::new();
         feed.buffer().extend_from_slice(&stream);
         let mut count = 0;
-        while let Some(Delivered::Inner(..)) = feed.step().unwrap() {
+        while let Some(FeedItem::Inner(..)) = feed.step().unwrap() {
             count += 1;
             let payload = feed.payload.as_ref().map_or(0, Payload::waiting_bytes);
             assert!(payload < 300_000, "{payload} bytes wait after {count} events");
@@ -383,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_compressed_transaction_waits_for_its_checksum() {
+    fn compressed_commit_waits_for_checksum() {
         let inner = [rows(100), event(kind::XID, &[0; 8])];
         let of = |damage| {
             let mut feed = DumpFeed::new();
@@ -394,11 +397,11 @@ mod tests {
         };
         let before = vec![(kind::WRITE_ROWS, 700)];
         assert_eq!(of(0), (before.clone(), Ok(vec![(kind::XID, 700)])));
-        assert_eq!(of(1), (before, Err(Damaged("checksum does not match").into())));
+        assert_eq!(of(1), (before, Err(CorruptEvent("checksum does not match").into())));
     }
 
     #[test]
-    fn damaged_bytes_are_an_error_and_never_a_wrong_event() {
+    fn corruption_never_yields_wrong_event() {
         let inner = [rows(100), event(kind::XID, &[0; 8])];
         let whole = compressed(&inner, None);
         let mut cut = whole[..whole.len() - 3].to_vec();
@@ -413,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_the_server_has_its_number_and_text() {
+    fn parses_server_error_code_and_text() {
         let body = [&[ERROR, 0xd4, 4][..], b"#HY000purged"].concat();
         let packet = [&[u8::try_from(body.len()).unwrap(), 0, 0, 1], &body[..]].concat();
         let error = delivered(&mut DumpFeed::new(), &packet, 3).unwrap_err();

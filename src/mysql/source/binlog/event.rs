@@ -59,13 +59,13 @@ pub(crate) const FLAG_IGNORABLE: u16 = 0x80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("damaged binlog event: {0}")]
-pub(crate) struct Damaged(pub &'static str);
+pub(crate) struct CorruptEvent(pub &'static str);
 
-pub(crate) fn verify_checksum(event: &Event) -> Result<(), Damaged> {
+pub(crate) fn verify_checksum(event: &Event) -> Result<(), CorruptEvent> {
     let algorithm = event
         .footer()
         .get_checksum_alg()
-        .map_err(|_| Damaged("unknown checksum algorithm"))?;
+        .map_err(|_| CorruptEvent("unknown checksum algorithm"))?;
     let (Some(found), Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32)) = (event.checksum(), algorithm) else {
         return Ok(());
     };
@@ -73,7 +73,7 @@ pub(crate) fn verify_checksum(event: &Event) -> Result<(), Damaged> {
     if u32::from_le_bytes(found) == expected {
         Ok(())
     } else {
-        Err(Damaged("checksum does not match"))
+        Err(CorruptEvent("checksum does not match"))
     }
 }
 
@@ -90,19 +90,19 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub(crate) fn read(body: &'a [u8]) -> Result<Self, Damaged> {
-        Self::read_behind(body, 0)
+    pub(crate) fn read(body: &'a [u8]) -> Result<Self, CorruptEvent> {
+        Self::read_with_offset(body, 0)
     }
 
     /// Reads the body of an EXECUTE_LOAD_QUERY event: LOAD DATA in statement format.
-    pub(crate) fn read_load(body: &'a [u8]) -> Result<Self, Damaged> {
+    pub(crate) fn read_load(body: &'a [u8]) -> Result<Self, CorruptEvent> {
         // Skip the file ID, the position of the file name in the text, and the duplicate handling mode.
-        Self::read_behind(body, 13)
+        Self::read_with_offset(body, 13)
     }
 
     /// Reads a statement whose fixed header is followed by the given number of extra bytes.
-    fn read_behind(body: &'a [u8], more: usize) -> Result<Self, Damaged> {
-        const WRONG: Damaged = Damaged("query event");
+    fn read_with_offset(body: &'a [u8], more: usize) -> Result<Self, CorruptEvent> {
+        const WRONG: CorruptEvent = CorruptEvent("query event");
         let mut cursor = ByteCursor::new(body);
         cursor.skip(8).ok_or(WRONG)?;
         let schema_bytes = cursor.uint(1).ok_or(WRONG)?;
@@ -164,9 +164,9 @@ impl Verb {
 }
 
 /// Position and file name of a Rotate event.
-pub(crate) fn rotation(body: &[u8]) -> Result<(u64, String), Damaged> {
+pub(crate) fn rotation(body: &[u8]) -> Result<(u64, String), CorruptEvent> {
     let mut cursor = ByteCursor::new(body);
-    let offset = cursor.uint(8).ok_or(Damaged("rotate event"))?;
+    let offset = cursor.uint(8).ok_or(CorruptEvent("rotate event"))?;
     Ok((offset as u64, String::from_utf8_lossy(cursor.rest()).into_owned()))
 }
 
@@ -183,7 +183,7 @@ pub(crate) struct PayloadFields {
 }
 
 /// Reads the fields at the start of `bytes`; `None` if more bytes are needed.
-pub(crate) fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, Damaged> {
+pub(crate) fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, CorruptEvent> {
     const END: usize = 0;
     const PAYLOAD_SIZE: usize = 1;
     const ALGORITHM: usize = 2;
@@ -206,7 +206,7 @@ pub(crate) fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, Dama
         }
     }
     let fields = payload.zip(inflated).zip(algorithm);
-    let ((payload, inflated), algorithm) = fields.ok_or(Damaged("transaction payload event"))?;
+    let ((payload, inflated), algorithm) = fields.ok_or(CorruptEvent("transaction payload event"))?;
     Ok(Some(PayloadFields {
         bytes: bytes.len() - cursor.rest().len(),
         payload,
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_gives_its_schema_and_text() {
+    fn parses_query_schema_and_text() {
         let body = [&[0; 8][..], &[2, 0, 0, 3, 0], &[9, 9, 9], b"db\0", b"BEGIN"].concat();
         assert_eq!(
             Query::read(&body),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sizes_of_a_compressed_transaction_are_known_before_it_is_inflated() {
+    fn reads_payload_sizes_before_decompression() {
         // Fields: size 1 byte = 5, algorithm zstd, uncompressed size 0x0123, end, then the payload.
         let body = [1, 1, 5, 2, 1, 0, 3, 3, 0xfc, 0x23, 0x01, 0, 1, 2, 3, 4, 5];
         let fields = PayloadFields {
@@ -297,7 +297,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_an_event_or_an_error(body in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn arbitrary_bytes_never_panic(body in prop::collection::vec(any::<u8>(), 0..60)) {
             let _ = Query::read(&body);
             let _ = Query::read_load(&body);
             let _ = rotation(&body);

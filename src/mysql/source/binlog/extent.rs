@@ -1,7 +1,7 @@
 //! Which transactions a server has in its binlog, and for how long it keeps them.
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::retention::BinlogExtent;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::Hosting;
@@ -25,10 +25,10 @@ pub(crate) enum Retention {
 ///
 /// # Errors
 /// The server is unreachable or refuses the query.
-pub(crate) async fn read(database: &DatabaseSpec, position: &GtidSet) -> Result<BinlogExtent, Error> {
+pub(crate) async fn read(database: &DatabaseSpec, position: &TransactionSet) -> Result<BinlogExtent, Error> {
     let mut session = session::connect(database).await?;
     let mut extent = query(&mut session, position).await?;
-    session.recognize_hosting().await?;
+    session.detect_hosting().await?;
     extent.expire_ms = match retention(&mut session).await? {
         Retention::Seconds(seconds) => Some(seconds.saturating_mul(1000)),
         Retention::None => Some(0),
@@ -39,7 +39,7 @@ pub(crate) async fn read(database: &DatabaseSpec, position: &GtidSet) -> Result<
 }
 
 /// Like `read`, but on an existing session and without `expire_ms`.
-pub(crate) async fn query(session: &mut Session, position: &GtidSet) -> Result<BinlogExtent, Error> {
+pub(crate) async fn query(session: &mut Session, position: &TransactionSet) -> Result<BinlogExtent, Error> {
     let form = session.flavor().form_of(position);
     Ok(BinlogExtent {
         server_uuid: session.server_uuid().to_owned(),
@@ -49,7 +49,7 @@ pub(crate) async fn query(session: &mut Session, position: &GtidSet) -> Result<B
     })
 }
 
-/// Reads the retention from the server's variables, or from the managed service that `Session::recognize_hosting` detected.
+/// Reads the retention from the server's variables, or from the managed service that `Session::detect_hosting` detected.
 pub(crate) async fn retention(session: &mut Session) -> Result<Retention, Error> {
     let hosting = session.flavor().hosting();
     if hosting.has_rds_procedures() {

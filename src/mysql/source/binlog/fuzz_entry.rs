@@ -20,7 +20,7 @@ pub(crate) fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
         let (body, next) = behind.split_at(length);
         rest = next;
         let Some(event) = event(*kind, body) else { break };
-        match assembler.take(&event) {
+        match assembler.push(&event) {
             Ok(first) => {
                 let events = first.into_iter().chain(std::iter::from_fn(|| assembler.next_ready()));
                 rows.extend(events.flat_map(|event| {

@@ -1,7 +1,7 @@
 //! Decides whether a change logged in statement format is safe to skip. It is safe if the statement did not write to any of the
 //! job's tables.
 //!
-//! The assembler calls `judge`, which inspects the text. A view or a trigger can hide a write, so `reader` then uses
+//! The assembler calls `classify`, which inspects the text. A view or a trigger can hide a write, so `reader` then uses
 //! `HiddenWrites` to check the source's catalog. The catalog shows only the current state, so the rest of the binary log is also
 //! searched for views and triggers that were dropped or renamed after the statement ran.
 
@@ -31,7 +31,7 @@ const NAMES_MAX: usize = 100_000;
 
 /// Why a statement may have written to a table of the job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum WriteRisk {
     /// The statement writes to a replicated table, may call a stored function, or cannot be parsed.
     Text,
     /// This replicated table has a cascading foreign key whose parent table is outside the job.
@@ -43,7 +43,7 @@ pub(crate) enum Doubt {
     Changed(TableName),
 }
 
-impl Doubt {
+impl WriteRisk {
     /// Returns the fix to suggest to the operator.
     pub(crate) fn fix(&self) -> String {
         let reason = match self {
@@ -72,24 +72,29 @@ pub(crate) struct OtherTables {
 }
 
 /// Returns the tables that remain to be checked on the source; `None` if the statement can be skipped without a check.
-pub(crate) fn judge(statement: &Statement<'_>, scope: &Scope) -> Result<Option<OtherTables>, Doubt> {
-    let reading = statement.reading();
+pub(crate) fn classify(statement: &Statement<'_>, scope: &Scope) -> Result<Option<OtherTables>, WriteRisk> {
+    let reading = statement.parse_mode();
     let text = scope.executed(statement.text(), reading);
     let exact = characters(&text, reading.client_collation);
     // Text that cannot be decoded is accepted only from pt-table-checksum, whose chunk boundaries are raw bytes if the key is
     // binary.
     let text = exact.clone().unwrap_or_else(|| String::from_utf8_lossy(&text).into_owned());
-    let found = analyse(&tokens(&text, reading.escapes()), statement.shown().1);
+    let found = analyse(&tokens(&text, reading.escapes()), statement.excerpt().1);
     let found = found
         .filter(|found| exact.is_some() || found.is_checksum)
-        .ok_or(Doubt::Text)?;
-    let spelled = |names: BTreeSet<TableName>| names.into_iter().map(|name| scope.spelled(name)).collect::<BTreeSet<_>>();
+        .ok_or(WriteRisk::Text)?;
+    let spelled = |names: BTreeSet<TableName>| {
+        names
+            .into_iter()
+            .map(|name| scope.canonical_name(name))
+            .collect::<BTreeSet<_>>()
+    };
     let (written, mut read) = (spelled(found.written), spelled(found.read));
     if written
         .iter()
         .any(|name| is_known(scope, name) || scope.choice(name).is_some())
     {
-        return Err(Doubt::Text);
+        return Err(WriteRisk::Text);
     }
     // Managed database services log their heartbeats as statements on tables in the `mysql` schema. These need no check, because
     // tables in that schema cannot have triggers.
@@ -100,7 +105,7 @@ pub(crate) fn judge(statement: &Statement<'_>, scope: &Scope) -> Result<Option<O
     if found.may_cascade
         && let Some(child) = child_of_other_table(scope)
     {
-        return Err(Doubt::Cascade(child));
+        return Err(WriteRisk::Cascade(child));
     }
     read.retain(|name| !is_known(scope, name));
     Ok(Some(OtherTables { written, read }))
@@ -147,7 +152,7 @@ impl HiddenWrites {
         server_uuid: &str,
         tables: &OtherTables,
         position: &BinlogPosition,
-    ) -> Result<Option<Doubt>, Error> {
+    ) -> Result<Option<WriteRisk>, Error> {
         if !is_at_or_after(&self.cleared_until, position) {
             self.cleared = OtherTables::default();
         } else if tables.written.is_subset(&self.cleared.written) && tables.read.is_subset(&self.cleared.read) {
@@ -159,8 +164,8 @@ impl HiddenWrites {
         let mut session = session::connect(database).await?;
         check_server(session.address(), session.server_uuid(), server_uuid)?;
         let end = binlog_end(&mut session).await?;
-        let doubt = match catalogue_doubt(&mut session, tables).await? {
-            None => self.log_doubt(&mut session, tables, position).await?,
+        let doubt = match check_catalog(&mut session, tables).await? {
+            None => self.check_binlog(&mut session, tables, position).await?,
             doubt => doubt,
         };
         session.close().await;
@@ -175,12 +180,12 @@ impl HiddenWrites {
     }
 
     /// Scans the log from `position` to its end for statements that may have removed a view or a trigger of these tables.
-    async fn log_doubt(
+    async fn check_binlog(
         &mut self,
         session: &mut Session,
         tables: &OtherTables,
         position: &BinlogPosition,
-    ) -> Result<Option<Doubt>, Error> {
+    ) -> Result<Option<WriteRisk>, Error> {
         let is_ahead = |(file, offset): &BinlogKey| {
             let (file, offset) = (file.clone(), *offset);
             is_at_or_after(&BinlogPosition { file, offset }, position)
@@ -205,13 +210,13 @@ impl HiddenWrites {
         };
         let mut all = tables.written.iter().chain(&tables.read);
         let changed = all.find(|name| is_unknown || is_named(&name.table) || is_named(&whole_schema(&name.schema)));
-        Ok(changed.cloned().map(Doubt::Changed))
+        Ok(changed.cloned().map(WriteRisk::Changed))
     }
 
     async fn scan(&mut self, session: &mut Session, file: &str) -> Result<(), Error> {
         let mut events = match file == self.scanned_until.file {
             true => EventListing::from(self.scanned_until.clone()),
-            false => EventListing::of_file(file),
+            false => EventListing::for_file(file),
         };
         while !events.is_at_end() && self.removals.len() < NAMES_MAX {
             for event in events.next_page(session).await? {
@@ -228,7 +233,7 @@ impl HiddenWrites {
     }
 }
 
-async fn catalogue_doubt(session: &mut Session, tables: &OtherTables) -> Result<Option<Doubt>, Error> {
+async fn check_catalog(session: &mut Session, tables: &OtherTables) -> Result<Option<WriteRisk>, Error> {
     let grants = Grants::read(session).await?;
     for name in tables.written.union(&tables.read) {
         let sql = format!(
@@ -239,10 +244,10 @@ async fn catalogue_doubt(session: &mut Session, tables: &OtherTables) -> Result<
         );
         let (is_written, sees_triggers) = (tables.written.contains(name), grants.has_on_table("TRIGGER", name));
         let doubt = match session.first::<(bool, bool)>(sql).await? {
-            Some((is_view, has_trigger)) if is_view || (is_written && has_trigger) => Doubt::ViewOrTrigger,
+            Some((is_view, has_trigger)) if is_view || (is_written && has_trigger) => WriteRisk::ViewOrTrigger,
             Some(_) if sees_triggers || !is_written => continue,
-            None if sees_triggers => Doubt::Changed,
-            Some(_) | None => Doubt::Invisible,
+            None if sees_triggers => WriteRisk::Changed,
+            Some(_) | None => WriteRisk::Invisible,
         };
         return Ok(Some(doubt(name.clone())));
     }

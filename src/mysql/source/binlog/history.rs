@@ -10,7 +10,7 @@ use crate::core::fault::Fault;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::address;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::position::DumpStart;
 use crate::core::stream::position::FIRST_EVENT;
 use crate::core::stream::retention::BinlogExtent;
@@ -18,7 +18,7 @@ use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
-use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
 use crate::mysql::source::binlog::marks::Mark;
 use crate::mysql::source::binlog::marks::TransactionMarks;
@@ -26,7 +26,7 @@ use crate::mysql::source::binlog::reader::open_dump_at;
 use crate::mysql::source::binlog::reader::{ReaderOptions, explain};
 
 /// Timeout for finding a transaction. The server scans at most one binlog file for it.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server whose history is checked, with the replica identity used to read its binary log.
 pub(crate) struct LoggedHistory<'a> {
@@ -45,13 +45,13 @@ struct LoggedTransaction {
 
 impl LoggedHistory<'_> {
     /// Returns the fingerprint of a job that begins after `start`. Purged transactions are not part of it.
-    pub(crate) async fn fingerprint(&self, start: &GtidSet) -> Result<Fingerprint, Error> {
+    pub(crate) async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
         let (mut fingerprint, logged) = (Fingerprint::default(), start.subtract(&self.extent.purged));
         let mut last = Vec::from_iter(logged.sources().filter_map(|(source, intervals)| {
             let number = intervals.last()?.1;
-            match source.place(number) {
-                Some(place) => Gtid::at(&place.file, FIRST_EVENT).ok(),
-                None => Some(Gtid::new(source.clone(), number)),
+            match source.binlog_position(number) {
+                Some(place) => TransactionId::at(&place.file, FIRST_EVENT).ok(),
+                None => Some(TransactionId::new(source.clone(), number)),
             }
         }));
         last.sort_by_key(|gtid| (self.is_own(gtid), gtid.number));
@@ -77,7 +77,7 @@ impl LoggedHistory<'_> {
             let is_given_up = found.is_empty && !self.is_own(gtid);
             if let Some(found_us) = found.commit_us.filter(|us| *us != applied_us && !is_given_up) {
                 let (applied, found) = (rfc3339(applied_us / 1000), rfc3339(found_us / 1000));
-                let found = match gtid.source.place(gtid.number) {
+                let found = match gtid.source.binlog_position(gtid.number) {
                     Some(place) => format!(
                         "its file {} was created at {found}, but the file that the job read was created at {applied}",
                         place.file
@@ -97,28 +97,28 @@ impl LoggedHistory<'_> {
 
     /// Whether this server assigned the GTID. An ID without a server UUID (a file position or a MariaDB GTID) always counts as
     /// its own.
-    fn is_own(&self, gtid: &Gtid) -> bool {
+    fn is_own(&self, gtid: &TransactionId) -> bool {
         gtid.source.server_uuid().is_none_or(|uuid| uuid == self.extent.server_uuid)
     }
 
-    async fn find(&self, gtid: &Gtid) -> Result<LoggedTransaction, Error> {
+    async fn find(&self, gtid: &TransactionId) -> Result<LoggedTransaction, Error> {
         let start = DumpStart::at(gtid, &self.extent.executed);
         let mut dump = open_dump_at(self.database, self.flavor, &self.reader, &start).await?;
-        let found = timeout(SEARCH_TIME_MAX, self.read(&mut dump, gtid)).await;
+        let found = timeout(SEARCH_TIMEOUT, self.read(&mut dump, gtid)).await;
         dump.close().await;
         found.unwrap_or_else(|_| Err(self.not_found(gtid)))
     }
 
-    async fn read(&self, dump: &mut DumpConnection, gtid: &Gtid) -> Result<LoggedTransaction, Error> {
-        let (mut found, mut marks) = (None, TransactionMarks::new(gtid.source.form(), GtidSet::default()));
+    async fn read(&self, dump: &mut DumpConnection, gtid: &TransactionId) -> Result<LoggedTransaction, Error> {
+        let (mut found, mut marks) = (None, TransactionMarks::new(gtid.source.form(), TransactionSet::default()));
         loop {
             let (event, mark) = match dump.next().await.map_err(explain)? {
-                Delivered::Event(event) => {
+                FeedItem::Event(event) => {
                     let mark = marks.read(&event).map_err(|_| self.not_found(gtid))?;
                     (event, mark)
                 }
-                Delivered::Inner(event, _) => (event, Mark::None),
-                Delivered::End => return Err(self.not_found(gtid)),
+                FeedItem::Inner(event, _) => (event, Mark::None),
+                FeedItem::End => return Err(self.not_found(gtid)),
             };
             let event_kind = event.header().event_type_raw();
             if let Some(commit_us) = found {
@@ -143,7 +143,7 @@ impl LoggedHistory<'_> {
         }
     }
 
-    fn not_found(&self, gtid: &Gtid) -> Error {
+    fn not_found(&self, gtid: &TransactionId) -> Error {
         Error::Lost {
             address: address(self.database),
             reason: format!("the binlog dump did not deliver transaction {gtid}"),

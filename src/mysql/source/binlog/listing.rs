@@ -1,6 +1,6 @@
 //! Reads the binary log as SHOW BINARY LOGS and SHOW BINLOG EVENTS describe it, in pages, so that no statement runs for long.
 
-use crate::core::stream::gtid_set::{Gtid, GtidSet, PositionForm};
+use crate::core::stream::gtid_set::{PositionForm, TransactionId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -29,7 +29,7 @@ impl LoggedEvent {
     }
 
     /// Whether the event is outside of any transaction.
-    pub(crate) fn is_of_file(&self) -> bool {
+    pub(crate) fn is_file_level(&self) -> bool {
         self.ends_file()
             || matches!(
                 self.kind.as_str(),
@@ -39,20 +39,20 @@ impl LoggedEvent {
 
     /// Returns the ID of the transaction that starts with this event in `file`. Returns `None` if the event does not start a
     /// transaction, or if the transaction has no ID in the position form `form`.
-    pub(crate) fn transaction(&self, file: &str, form: PositionForm) -> Option<Gtid> {
+    pub(crate) fn transaction(&self, file: &str, form: PositionForm) -> Option<TransactionId> {
         let text = match form {
             _ if !self.begins_transaction() => None,
-            PositionForm::File => return Gtid::at(file, self.offset).ok(),
+            PositionForm::File => return TransactionId::at(file, self.offset).ok(),
             PositionForm::Gtids => self.info.split('\'').nth(1),
             PositionForm::Domains => self.info.rsplit_once("GTID ")?.1.split(' ').next(),
         };
-        Gtid::parse(text?).ok()
+        TransactionId::parse(text?).ok()
     }
 
     /// Returns the transactions of all earlier files, if this is the event that lists them.
-    pub(crate) fn previous_transactions(&self) -> Option<GtidSet> {
+    pub(crate) fn previous_transactions(&self) -> Option<TransactionSet> {
         let is_list = matches!(self.kind.as_str(), "Previous_gtids" | "Gtid_list");
-        is_list.then(|| GtidSet::parse(self.info.trim_matches(['[', ']'])).ok())?
+        is_list.then(|| TransactionSet::parse(self.info.trim_matches(['[', ']'])).ok())?
     }
 }
 
@@ -69,7 +69,7 @@ impl From<BinlogPosition> for EventListing {
 }
 
 impl EventListing {
-    pub(crate) fn of_file(file: &str) -> Self {
+    pub(crate) fn for_file(file: &str) -> Self {
         Self::from(BinlogPosition {
             file: file.to_owned(),
             offset: FIRST_EVENT,
@@ -107,7 +107,7 @@ impl EventListing {
             Some((_, begin, ..)) => begin,
             None => rows
                 .last()
-                .map_or(*offset, |(_, begin, _, _, end, _)| whole_offset(*begin, *end)),
+                .map_or(*offset, |(_, begin, _, _, end, _)| full_offset(*begin, *end)),
         };
         let event = |(_, offset, kind, _, _, info): Columns| LoggedEvent {
             offset,
@@ -120,7 +120,7 @@ impl EventListing {
 
 /// Reconstructs an event's full end offset from the 32 bits that the server shows. `near` is an offset within 2 GiB of the real
 /// end offset.
-pub(crate) fn whole_offset(near: u64, end: u64) -> u64 {
+pub(crate) fn full_offset(near: u64, end: u64) -> u64 {
     let end = (near & !u64::from(u32::MAX)) | (end & u64::from(u32::MAX));
     if end + (1 << 31) < near { end + (1 << 32) } else { end }
 }
@@ -135,8 +135,8 @@ pub(crate) async fn files(session: &mut Session) -> Result<Vec<(String, u64)>, E
 }
 
 /// The GTIDs of the transactions in earlier files.
-pub(super) async fn executed_before_file(session: &mut Session, file: &str) -> Result<GtidSet, Error> {
-    let head = EventListing::of_file(file).read(session, 3).await?;
+pub(super) async fn executed_before_file(session: &mut Session, file: &str) -> Result<TransactionSet, Error> {
+    let head = EventListing::for_file(file).read(session, 3).await?;
     let found = head.iter().find_map(LoggedEvent::previous_transactions);
     found.ok_or_else(|| session.unexpected(format!("no list of GTIDs in {file}"), "a GTID list at the start of each file"))
 }
@@ -146,7 +146,7 @@ pub(super) async fn executed_before_file(session: &mut Session, file: &str) -> R
 ///
 /// # Errors
 /// `Lost`: that file has been purged.
-pub(super) async fn last_file_within(session: &mut Session, received: &GtidSet) -> Result<BinlogPosition, Error> {
+pub(super) async fn last_file_within(session: &mut Session, received: &TransactionSet) -> Result<BinlogPosition, Error> {
     for (file, _) in files(session).await?.into_iter().rev() {
         if executed_before_file(session, &file).await?.is_subset_of(received) {
             return Ok(BinlogPosition {
@@ -169,7 +169,7 @@ pub(super) async fn next_transaction(session: &mut Session, place: &BinlogPositi
         .skip_while(|(file, _)| *file != place.file)
         .skip(1);
     for mut listing in
-        std::iter::once(EventListing::from(place.clone())).chain(later.map(|(file, _)| EventListing::of_file(&file)))
+        std::iter::once(EventListing::from(place.clone())).chain(later.map(|(file, _)| EventListing::for_file(&file)))
     {
         let events = listing.read(session, 3).await?;
         if let Some(event) = events.into_iter().find(LoggedEvent::begins_transaction) {

@@ -4,8 +4,8 @@ use std::io::Read;
 
 use flate2::read::ZlibDecoder;
 
-use crate::core::stream::gtid_set::{Gtid, GtidSet, SourceId};
-use crate::mysql::source::binlog::event::{ByteCursor, Damaged, Query, kind};
+use crate::core::stream::gtid_set::{SourceId, TransactionId, TransactionSet};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, Query, kind};
 use crate::mysql::source::binlog::xid::Xid;
 
 const STANDALONE: usize = 0x01;
@@ -21,7 +21,7 @@ const INFLATED_BYTES_MAX: usize = 1 << 30;
 /// A MariaDB GTID event, which describes its transaction and replaces `BEGIN` and `XA START`.
 #[derive(Debug)]
 pub(super) struct GtidEvent {
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// The transaction is a single statement, with no event that ends it.
     pub is_standalone: bool,
     /// The XID, if the event starts an XA transaction.
@@ -41,14 +41,16 @@ impl GtidEvent {
         if flags & (PREPARED_XA | COMPLETED_XA) != 0 {
             let (format, global_bytes, branch_bytes) = (cursor.uint(4)?, cursor.uint(1)?, cursor.uint(1)?);
             let data = cursor.take(global_bytes + branch_bytes)?;
-            xid = Some(Xid::of_recover(
+            xid = Some(Xid::from_recover(
                 i64::try_from(format).ok()?,
                 i64::try_from(global_bytes).ok()?,
                 data,
             )?);
         }
         Some(Self {
-            gtid: Gtid::new(SourceId::Domain { domain, server_id }, number).validated().ok()?,
+            gtid: TransactionId::new(SourceId::Domain { domain, server_id }, number)
+                .validated()
+                .ok()?,
             is_standalone: flags & (STANDALONE | COMPLETED_XA) != 0,
             xid: xid.filter(|_| flags & PREPARED_XA != 0),
             is_void: cursor
@@ -59,12 +61,12 @@ impl GtidEvent {
 }
 
 /// Reads a `Gtid_list` event, which lists the most recent earlier transaction for each combination of server and domain.
-pub(super) fn listed(body: &[u8]) -> Option<GtidSet> {
+pub(super) fn parse_gtid_list(body: &[u8]) -> Option<TransactionSet> {
     const COUNT_MASK: usize = (1 << 28) - 1;
-    let (mut cursor, mut set) = (ByteCursor::new(body), GtidSet::default());
+    let (mut cursor, mut set) = (ByteCursor::new(body), TransactionSet::default());
     for _ in 0..cursor.uint(4)? & COUNT_MASK {
         let (domain, server_id) = (u32::try_from(cursor.uint(4)?).ok()?, u32::try_from(cursor.uint(4)?).ok()?);
-        let last = Gtid::new(SourceId::Domain { domain, server_id }, cursor.uint(8)? as u64)
+        let last = TransactionId::new(SourceId::Domain { domain, server_id }, cursor.uint(8)? as u64)
             .validated()
             .ok()?;
         set.add_interval(&last.source, 1, last.number);
@@ -73,8 +75,8 @@ pub(super) fn listed(body: &[u8]) -> Option<GtidSet> {
 }
 
 /// Decompresses an event, and returns the type and body that it would have without `log_bin_compress`.
-pub(super) fn inflated(event_kind: u8, body: &[u8]) -> Result<(u8, Vec<u8>), Damaged> {
-    const WRONG: Damaged = Damaged("compressed event");
+pub(super) fn inflated(event_kind: u8, body: &[u8]) -> Result<(u8, Vec<u8>), CorruptEvent> {
+    const WRONG: CorruptEvent = CorruptEvent("compressed event");
     let (plain_kind, compressed) = match event_kind {
         kind::QUERY_COMPRESSED => (kind::QUERY, Query::read(body)?.text),
         _ => {

@@ -5,18 +5,18 @@
 
 use mysql_async::binlog::events::{AnonymousGtidEvent, Event, GtidEvent};
 
-use crate::core::stream::gtid_set::{Gtid, GtidSet, PositionForm, SourceId};
+use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
-use crate::mysql::source::binlog::event::{Damaged, kind, rotation};
-use crate::mysql::source::binlog::listing::whole_offset;
+use crate::mysql::source::binlog::event::{CorruptEvent, kind, rotation};
+use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::mariadb;
 use crate::mysql::source::binlog::xid::Xid;
 
-const WRONG: Damaged = Damaged("gtid event");
+const WRONG: CorruptEvent = CorruptEvent("gtid event");
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionHead {
-    pub gtid: Gtid,
+    pub gtid: TransactionId,
     /// Commit time on the server that first executed the transaction. Only MySQL 8.0 and later log fractions of a second.
     pub commit_us: u64,
     /// Whether every replica logs the same `commit_us`.
@@ -38,7 +38,7 @@ pub(crate) enum Mark {
     Known,
     /// The event belongs to a transaction that reuses a MariaDB GTID: its sequence number is not higher than that of an earlier
     /// transaction from the same server.
-    Reused(Gtid),
+    Reused(TransactionId),
     None,
 }
 
@@ -47,50 +47,50 @@ pub(crate) struct TransactionMarks {
     form: PositionForm,
     /// All transactions that the reader started with or has received since. Not maintained for MySQL GTIDs, which the server
     /// filters itself.
-    seen: GtidSet,
+    seen: TransactionSet,
     /// The end of the last event.
     place: BinlogPosition,
     is_in_known: bool,
     /// No transaction has begun in this dump yet.
     is_at_start: bool,
     /// For MariaDB, the transactions that were logged before the last event, according to this dump. Used to detect reused GTIDs.
-    logged: GtidSet,
-    reused: Option<Gtid>,
+    logged: TransactionSet,
+    reused: Option<TransactionId>,
 }
 
 /// Assumes a dump with MySQL GTIDs.
 impl Default for TransactionMarks {
     fn default() -> Self {
-        Self::new(PositionForm::Gtids, GtidSet::default())
+        Self::new(PositionForm::Gtids, TransactionSet::default())
     }
 }
 
 impl TransactionMarks {
     /// Creates the state for a dump of all transactions that are not in `received`.
-    pub(crate) fn new(form: PositionForm, received: GtidSet) -> Self {
+    pub(crate) fn new(form: PositionForm, received: TransactionSet) -> Self {
         Self {
             form,
             seen: received,
             place: BinlogPosition::default(),
             is_in_known: false,
             is_at_start: true,
-            logged: GtidSet::default(),
+            logged: TransactionSet::default(),
             reused: None,
         }
     }
 
     /// The end of the last event.
-    pub(crate) fn place(&self) -> &BinlogPosition {
+    pub(crate) fn position(&self) -> &BinlogPosition {
         &self.place
     }
 
     /// Takes the next event that is not inside a compressed transaction.
-    pub(crate) fn read(&mut self, event: &Event) -> Result<Mark, Damaged> {
+    pub(crate) fn read(&mut self, event: &Event) -> Result<Mark, CorruptEvent> {
         let event_kind = event.header().event_type_raw();
         self.advance(event)?;
         let Some(mut head) = self.head(event)? else {
             if event_kind == kind::GTID_LIST {
-                self.logged.union(&mariadb::listed(event.data()).ok_or(WRONG)?);
+                self.logged.union(&mariadb::parse_gtid_list(event.data()).ok_or(WRONG)?);
             }
             if matches!(
                 event_kind,
@@ -125,13 +125,13 @@ impl TransactionMarks {
     }
 
     /// Whether the current transaction was already received, so that the events in its compressed payload must be ignored.
-    pub(crate) fn is_in_known(&self) -> bool {
+    pub(crate) fn is_duplicate(&self) -> bool {
         self.is_in_known
     }
 
     /// Extends a file-position transaction ID so that it covers all bytes up to `offset`, where the transaction ends in the
     /// current file.
-    pub(crate) fn end(&mut self, gtid: &mut Gtid, offset: u64) {
+    pub(crate) fn end(&mut self, gtid: &mut TransactionId, offset: u64) {
         if self.form == PositionForm::File {
             gtid.end_at(&BinlogPosition {
                 offset,
@@ -144,15 +144,17 @@ impl TransactionMarks {
     /// For file positions, returns a synthetic empty transaction and its time. This transaction covers the binlog bytes that
     /// belong to no real transaction, up to a heartbeat or the first event of a file. Without it, a job could never reach the end
     /// of a rotated log.
-    pub(crate) fn filler(&mut self, event: &Event) -> Option<(Gtid, u64)> {
+    pub(crate) fn filler(&mut self, event: &Event) -> Option<(TransactionId, u64)> {
         let header = event.header();
         let (mut gtid, time_us) = match header.event_type_raw() {
             _ if self.form != PositionForm::File => return None,
             kind::FORMAT_DESCRIPTION if header.log_pos() != 0 => (
-                Gtid::at(&self.place.file, FIRST_EVENT).ok()?,
+                TransactionId::at(&self.place.file, FIRST_EVENT).ok()?,
                 u64::from(header.timestamp()) * 1_000_000,
             ),
-            kind::HEARTBEAT if self.place.offset > FIRST_EVENT => (Gtid::at(&self.place.file, self.place.offset - 1).ok()?, 0),
+            kind::HEARTBEAT if self.place.offset > FIRST_EVENT => {
+                (TransactionId::at(&self.place.file, self.place.offset - 1).ok()?, 0)
+            }
             _ => return None,
         };
         if self.seen.contains(&gtid) {
@@ -163,7 +165,7 @@ impl TransactionMarks {
         Some((gtid, time_us))
     }
 
-    fn advance(&mut self, event: &Event) -> Result<(), Damaged> {
+    fn advance(&mut self, event: &Event) -> Result<(), CorruptEvent> {
         let (header, body) = (event.header(), event.data());
         match (header.event_type_raw(), u64::from(header.log_pos())) {
             (kind::ROTATE, _) => (self.place.offset, self.place.file) = rotation(body)?,
@@ -176,12 +178,12 @@ impl TransactionMarks {
             (kind::FORMAT_DESCRIPTION | kind::HEARTBEAT_V2, 0) => {}
             // MariaDB 11.4 and later give the events inside a transaction no position.
             (_, 0) => self.place.offset += u64::from(header.event_size()),
-            (_, offset) => self.place.offset = whole_offset(self.place.offset, offset),
+            (_, offset) => self.place.offset = full_offset(self.place.offset, offset),
         }
         Ok(())
     }
 
-    fn head(&self, event: &Event) -> Result<Option<TransactionHead>, Damaged> {
+    fn head(&self, event: &Event) -> Result<Option<TransactionHead>, CorruptEvent> {
         let header = event.header();
         let mut head = match header.event_type_raw() {
             kind::GTID | kind::TAGGED_GTID => mysql_head(&event.read_event().map_err(|_| WRONG)?),
@@ -197,7 +199,7 @@ impl TransactionMarks {
         }
         if self.form == PositionForm::File {
             let begin = self.place.offset.saturating_sub(header.event_size().into());
-            head.gtid = Gtid::at(&self.place.file, begin).map_err(|_| Damaged("the name of a binary log file"))?;
+            head.gtid = TransactionId::at(&self.place.file, begin).map_err(|_| CorruptEvent("the name of a binary log file"))?;
         }
         Ok(Some(head))
     }
@@ -207,7 +209,7 @@ fn mysql_head(event: &GtidEvent) -> TransactionHead {
     let tag = event.tag().map(|tag| tag.as_str().to_owned()).unwrap_or_default();
     let (original, local) = (event.original_commit_timestamp(), event.immediate_commit_timestamp());
     TransactionHead {
-        gtid: Gtid::new(SourceId::Server { uuid: event.sid(), tag }, event.gno()),
+        gtid: TransactionId::new(SourceId::Server { uuid: event.sid(), tag }, event.gno()),
         commit_us: if original == 0 { local } else { original },
         has_original_time: original != 0,
         local_commit_us: local,

@@ -5,7 +5,7 @@
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::assembler::Assembler;
-use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
+use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::mysql::source::binlog::scope::Scope;
 
 #[derive(Debug)]
@@ -26,13 +26,13 @@ impl OfflineReader {
     ///
     /// # Errors
     /// The bytes are not a dump, or their content is refused. The reader cannot be used afterwards.
-    pub fn take(&mut self, packets: &[u8], mut give: impl FnMut(ReaderEvent)) -> Result<(), Error> {
+    pub fn push(&mut self, packets: &[u8], mut give: impl FnMut(ReaderEvent)) -> Result<(), Error> {
         self.feed.buffer().extend_from_slice(packets);
         loop {
             let step = match self.feed.step().map_err(|error| self.assembler.broken(error.to_string()))? {
-                Some(Delivered::Event(event)) => self.assembler.take(&event)?,
-                Some(Delivered::Inner(event, end)) => self.assembler.take_inner(&event, end)?,
-                Some(Delivered::End) | None => return Ok(()),
+                Some(FeedItem::Event(event)) => self.assembler.push(&event)?,
+                Some(FeedItem::Inner(event, end)) => self.assembler.push_inner(&event, end)?,
+                Some(FeedItem::End) | None => return Ok(()),
             };
             step.into_iter().for_each(&mut give);
             while let Some(event) = self.assembler.next_ready() {

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::core::ids::JobName;
 use crate::core::row::change::{Change, Row};
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::origin::Origin;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -52,16 +52,20 @@ pub(crate) fn origin_of(changes: &[Change]) -> Option<Origin> {
 }
 
 /// Returns the transactions that `job` has applied according to these changes; `None` if they do not update its progress row.
-pub(crate) fn progress_of(job: &JobName, changes: &[Change]) -> Option<GtidSet> {
+pub(crate) fn progress_of(job: &JobName, changes: &[Change]) -> Option<TransactionSet> {
     let (before, after) = changes.last()?.images();
     let after = after.filter(|_| before.and_then(|row| text_at(row, 0)) == Some(&job.0))?;
-    GtidSet::parse(text_at(after, GTID_SET_AT)?)
+    TransactionSet::parse(text_at(after, GTID_SET_AT)?)
         .ok()
         .filter(|applied| !applied.is_empty())
 }
 
 /// Reads the transactions that `job` has applied from the progress table; `None` if the job has not started.
-pub(crate) async fn read_progress(session: &mut Session, meta_schema: &str, job: &JobName) -> Result<Option<GtidSet>, Error> {
+pub(crate) async fn read_progress(
+    session: &mut Session,
+    meta_schema: &str,
+    job: &JobName,
+) -> Result<Option<TransactionSet>, Error> {
     const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
     let (table, job) = (quote::qualified(meta_schema, "progress"), quote::text(&job.0));
     match session

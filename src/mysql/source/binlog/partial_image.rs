@@ -8,9 +8,9 @@
 use crate::core::row::change::Change;
 use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
 use crate::core::row::layout::RowError;
-use crate::mysql::source::binlog::event::{ByteCursor, Damaged, kind};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
 use crate::mysql::source::binlog::rows_event::{RowsError, RowsHead};
-use crate::mysql::source::binlog::scope::{LeftOut, ScopeTable};
+use crate::mysql::source::binlog::scope::{OmittedValue, ScopeTable};
 
 /// Option bit before an image: JSON values may be partial updates.
 const PARTIAL_JSON_UPDATES: usize = 1;
@@ -23,7 +23,7 @@ pub(crate) fn changes(event_kind: u8, head: &RowsHead<'_>, table: &ScopeTable) -
         let first = images.next(head.present)?;
         // An image without columns has zero length, so the loop would never end.
         if images.rest.len() == left {
-            return Err(Damaged("rows event").into());
+            return Err(CorruptEvent("rows event").into());
         }
         changes.push(match event_kind {
             kind::WRITE_ROWS | kind::WRITE_ROWS_V1 => images.inserted(first)?,
@@ -51,7 +51,7 @@ impl Images<'_> {
     fn next(&mut self, present: &[u8]) -> Result<PartialRow, RowError> {
         let layout = &self.table.layout;
         let mut values = Vec::new();
-        let length = layout.split_some(self.rest, present, &mut values)?;
+        let length = layout.split_partial(self.rest, present, &mut values)?;
         self.rest = &self.rest[length..];
         Ok(PartialRow {
             row: layout.build(&values)?,
@@ -64,7 +64,7 @@ impl Images<'_> {
     /// Reads a row image that is preceded by a value options field. An empty list of JSON changes means that the document is
     /// unchanged, so the column counts as absent.
     fn next_with_json(&mut self, present: &[u8]) -> Result<PartialRow, RowsError> {
-        const WRONG: Damaged = Damaged("options of a partial update");
+        const WRONG: CorruptEvent = CorruptEvent("options of a partial update");
         let layout = &self.table.layout;
         let mut cursor = ByteCursor::new(self.rest);
         let options = cursor.packed().ok_or(WRONG)?;
@@ -82,10 +82,10 @@ impl Images<'_> {
         };
         self.rest = cursor.rest();
         let mut values = Vec::new();
-        let length = layout.split_some(self.rest, present, &mut values)?;
+        let length = layout.split_partial(self.rest, present, &mut values)?;
         self.rest = &self.rest[length..];
-        let is_there = |at: usize| is_set(present, at) && !(is_changes(at) && values[at].is_some_and(<[u8]>::is_empty));
-        let present = bitmap(layout.columns(), is_there);
+        let exists = |at: usize| is_set(present, at) && !(is_changes(at) && values[at].is_some_and(<[u8]>::is_empty));
+        let present = bitmap(layout.columns(), exists);
         let mark = |(at, value): (usize, &Option<&[u8]>)| {
             let value = value.filter(|_| is_set(&present, at))?;
             let marker: &[u8] = if is_changes(at) { &[JSON_CHANGES] } else { &[] };
@@ -99,7 +99,7 @@ impl Images<'_> {
         })
     }
 
-    fn is_whole(&self, image: &PartialRow) -> bool {
+    fn is_full(&self, image: &PartialRow) -> bool {
         (0..self.table.layout.columns()).all(|at| image.has(at))
     }
 
@@ -108,14 +108,14 @@ impl Images<'_> {
         self.table.layout.split(&image.row.0, &mut values)?;
         for (at, left_out) in self.table.left_out.iter().enumerate().filter(|(at, _)| !image.has(*at)) {
             values[at] = match left_out {
-                LeftOut::Null => None,
-                LeftOut::Value(bytes) => Some(bytes),
-                LeftOut::Unknown => return Err(self.lacks(at, "an INSERT")),
+                OmittedValue::Null => None,
+                OmittedValue::Value(bytes) => Some(bytes),
+                OmittedValue::Unknown => return Err(self.missing_column(at, "an INSERT")),
             };
             // The server computes this value, so it cannot be filled in from a default. It is needed if the table has a filter,
             // or if the target stores it in an ordinary column.
             if self.table.schema.columns[at].is_generated && self.has_filter() || self.is_plain(at) {
-                return Err(self.lacks(at, "an INSERT"));
+                return Err(self.missing_column(at, "an INSERT"));
             }
         }
         Ok(Change::Insert {
@@ -125,7 +125,7 @@ impl Images<'_> {
     }
 
     fn deleted(&self, image: PartialRow) -> Result<Change, RowsError> {
-        if self.is_whole(&image) {
+        if self.is_full(&image) {
             return Ok(Change::Delete {
                 table: self.table.id,
                 before: image.row,
@@ -143,15 +143,15 @@ impl Images<'_> {
         // Some generated values must be in the after image. They cannot be taken from the before image, because the update may
         // have changed them.
         let is_needed = |at: usize| {
-            self.is_plain(at) || self.table.schema.columns[at].is_generated && self.table.left_out[at] == LeftOut::Unknown
+            self.is_plain(at) || self.table.schema.columns[at].is_generated && self.table.left_out[at] == OmittedValue::Unknown
         };
         if let Some(at) = (0..self.table.layout.columns()).find(|at| !after.has(*at) && is_needed(*at)) {
-            return Err(self.lacks(at, "an UPDATE"));
+            return Err(self.missing_column(at, "an UPDATE"));
         }
-        if self.is_whole(&before) && !after.has_json_changes(&self.table.layout)? {
+        if self.is_full(&before) && !after.has_json_changes(&self.table.layout)? {
             return Ok(Change::Update {
                 table: self.table.id,
-                after: after.over(&before.row, &self.table.layout)?,
+                after: after.overlay(&before.row, &self.table.layout)?,
                 before: before.row,
             });
         }
@@ -169,7 +169,7 @@ impl Images<'_> {
             Some(key) => key.columns.iter().copied().find(|at| !image.has(*at)),
             None => (0..self.table.layout.columns()).find(|at| !image.has(*at)),
         };
-        missing.map_or(Ok(()), |at| Err(self.lacks(at, operation)))
+        missing.map_or(Ok(()), |at| Err(self.missing_column(at, operation)))
     }
 
     /// Whether the column is generated on the source but an ordinary column on the target.
@@ -182,7 +182,7 @@ impl Images<'_> {
         self.table.schema.map.as_ref().is_some_and(|map| map.filter.is_some())
     }
 
-    fn lacks(&self, at: usize, operation: &str) -> RowsError {
+    fn missing_column(&self, at: usize, operation: &str) -> RowsError {
         let column = &self.table.schema.columns[at];
         let kind = if column.is_generated {
             "the generated column"
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_insert_gets_the_defaults_of_what_it_leaves_out() {
+    fn insert_fills_omitted_columns_with_defaults() {
         let found = read(kind::WRITE_ROWS, &[&[0b0001], &[0, 9]], 1).unwrap();
         let after = row([Some(&[9]), Some(&[7]), None, None]);
         assert_eq!(
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_target_has_as_a_plain_column_must_be_in_the_image() {
+    fn plain_column_must_be_in_image() {
         let mut plain = table(1);
         plain.schema.map = Some(Box::new(TableMap {
             to: plain.schema.name.clone(),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_by_key_knows_what_it_changed_and_a_delete_only_its_key() {
+    fn decodes_minimal_update_and_delete() {
         let found = read(kind::UPDATE_ROWS, &[&[0b0001, 0b0110], &[0, 9], &[0b10, 3]], 1).unwrap();
         let before = || image(0b0001, [Some(&[9]), None, None, None]);
         let after = Some(image(0b0110, [None, Some(&[3]), None, None]));
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_whose_row_before_is_whole_is_completed_by_it() {
+    fn full_before_image_completes_after_image() {
         let found = read(kind::UPDATE_ROWS, &[&[0b1111, 0b0010], &[0b1100, 9, 1], &[0, 3]], 0).unwrap();
         let expected = Change::Update {
             table: SchemaId(5),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_finds_no_row_is_refused_with_the_column_that_is_missing() {
+    fn missing_key_column_is_reported() {
         let error = read(kind::DELETE_ROWS, &[&[0b0010], &[0, 9]], 1).unwrap_err();
         assert_eq!(error.to_string(), "the row image of a DELETE without column `c0`");
         assert!(
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_a_document_are_marked_and_an_empty_list_is_no_change() {
+    fn json_diffs_are_marked_unless_empty() {
         let list: &[u8] = &[2, 3, b'$', b'.', b'a'];
         let after = [&[1, 0b11, 0][..], &[5, 0, 0, 0], list, &[0, 0, 0, 0]].concat();
         let found = read(kind::PARTIAL_UPDATE_ROWS, &[&[0b0001, 0b1100], &[0, 9], &after], 1).unwrap();

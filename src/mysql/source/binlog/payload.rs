@@ -9,7 +9,7 @@ use mysql_common::binlog::EventStreamReader;
 use mysql_common::binlog::events::{BinlogEventHeader, Event};
 use zstd::stream::raw::{Decoder, InBuffer, Operation, OutBuffer};
 
-use crate::mysql::source::binlog::event::{Damaged, PayloadFields, payload_fields};
+use crate::mysql::source::binlog::event::{CorruptEvent, PayloadFields, payload_fields};
 
 /// Bytes inflated at once.
 const STEP_BYTES: usize = 64 << 10;
@@ -39,9 +39,9 @@ impl std::fmt::Debug for Payload {
 
 impl Payload {
     /// Starts decoding after the event's header.
-    pub(crate) fn begin(header: &[u8], has_checksum: bool) -> Result<Self, Damaged> {
-        const WRONG: Damaged = Damaged("the header of a compressed transaction");
-        let number = |at: usize| -> Result<u32, Damaged> {
+    pub(crate) fn begin(header: &[u8], has_checksum: bool) -> Result<Self, CorruptEvent> {
+        const WRONG: CorruptEvent = CorruptEvent("the header of a compressed transaction");
+        let number = |at: usize| -> Result<u32, CorruptEvent> {
             let bytes = header.get(at..at + 4).ok_or(WRONG)?;
             Ok(u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
         };
@@ -74,12 +74,12 @@ impl Payload {
     }
 
     /// Whether all events of the transaction have been returned.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_over
     }
 
     /// Returns the next event of the transaction; `None` if more bytes are needed or no events are left.
-    pub(crate) fn step(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, Damaged> {
+    pub(crate) fn step(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
         if self.inflater.is_none() && !self.open(content)? {
             return Ok(None);
         }
@@ -97,25 +97,27 @@ impl Payload {
     }
 
     /// Reads the payload's header fields. Returns false if more bytes are needed.
-    fn open(&mut self, content: &mut BytesMut) -> Result<bool, Damaged> {
+    fn open(&mut self, content: &mut BytesMut) -> Result<bool, CorruptEvent> {
         let Some(fields) = payload_fields(content)? else {
             return if content.len() < FIELDS_BYTES_MAX {
                 Ok(false)
             } else {
-                Err(Damaged("transaction payload event"))
+                Err(CorruptEvent("transaction payload event"))
             };
         };
         let taken = content.split_to(fields.bytes);
-        self.took(&taken)?;
+        self.consume(&taken)?;
         if fields.payload != self.event_left || fields.inflated == 0 {
-            return Err(Damaged("a compressed transaction that does not match its declared length"));
+            return Err(CorruptEvent(
+                "a compressed transaction that does not match its declared length",
+            ));
         }
         self.inflater = Some(Inflater::new(&fields)?);
         Ok(true)
     }
 
-    fn took(&mut self, bytes: &[u8]) -> Result<(), Damaged> {
-        const WRONG: Damaged = Damaged("a compressed transaction that is longer than its declared length");
+    fn consume(&mut self, bytes: &[u8]) -> Result<(), CorruptEvent> {
+        const WRONG: CorruptEvent = CorruptEvent("a compressed transaction that is longer than its declared length");
         self.event_left = self.event_left.checked_sub(bytes.len() as u64).ok_or(WRONG)?;
         if let Some(hasher) = &mut self.checksum {
             hasher.update(bytes);
@@ -123,7 +125,7 @@ impl Payload {
         Ok(())
     }
 
-    fn inflate(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, Damaged> {
+    fn inflate(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
         loop {
             let Some(inflater) = &mut self.inflater else { return Ok(None) };
             if let Some(event) = inflater.event(events)? {
@@ -132,22 +134,22 @@ impl Payload {
             let offered = usize::try_from(self.event_left).unwrap_or(usize::MAX).min(content.len());
             let (taken, made) = inflater.run(&content[..offered])?;
             let taken = content.split_to(taken);
-            self.took(&taken)?;
+            self.consume(&taken)?;
             if taken.is_empty() && made == 0 {
                 return if offered == 0 && self.event_left > 0 {
                     Ok(None)
                 } else {
-                    Err(Damaged("a compressed transaction that cannot be decompressed"))
+                    Err(CorruptEvent("a compressed transaction that cannot be decompressed"))
                 };
             }
         }
     }
 
     /// Consumes the bytes after the compressed data, verifies the checksum, and returns the last event.
-    fn close(&mut self, content: &mut BytesMut) -> Result<Option<Event>, Damaged> {
+    fn close(&mut self, content: &mut BytesMut) -> Result<Option<Event>, CorruptEvent> {
         let rest = usize::try_from(self.event_left).unwrap_or(usize::MAX).min(content.len());
         let taken = content.split_to(rest);
-        self.took(&taken)?;
+        self.consume(&taken)?;
         if self.event_left > 0 {
             return Ok(None);
         }
@@ -156,7 +158,7 @@ impl Payload {
                 return Ok(None);
             };
             if u32::from_le_bytes(*found) != hasher.finalize() {
-                return Err(Damaged("checksum does not match"));
+                return Err(CorruptEvent("checksum does not match"));
             }
             content.advance(4);
         }
@@ -176,11 +178,11 @@ struct Inflater {
 }
 
 impl Inflater {
-    fn new(fields: &PayloadFields) -> Result<Self, Damaged> {
+    fn new(fields: &PayloadFields) -> Result<Self, CorruptEvent> {
         let decoder = match fields.algorithm {
-            ZSTD => Some(Decoder::new().map_err(|_| Damaged("cannot initialize zstd decompression"))?),
+            ZSTD => Some(Decoder::new().map_err(|_| CorruptEvent("cannot initialize zstd decompression"))?),
             PLAIN => None,
-            _ => return Err(Damaged("an unknown compression algorithm")),
+            _ => return Err(CorruptEvent("an unknown compression algorithm")),
         };
         Ok(Self {
             decoder,
@@ -191,12 +193,14 @@ impl Inflater {
     }
 
     /// Decompresses part of `bytes`. Returns the number of bytes consumed and produced.
-    fn run(&mut self, bytes: &[u8]) -> Result<(usize, usize), Damaged> {
+    fn run(&mut self, bytes: &[u8]) -> Result<(usize, usize), CorruptEvent> {
         let (taken, made) = match &mut self.decoder {
             Some(decoder) => {
                 let mut from = InBuffer::around(bytes);
                 let mut to = OutBuffer::around(&mut self.step[..]);
-                decoder.run(&mut from, &mut to).map_err(|_| Damaged("invalid zstd data"))?;
+                decoder
+                    .run(&mut from, &mut to)
+                    .map_err(|_| CorruptEvent("invalid zstd data"))?;
                 (from.pos(), to.pos())
             }
             None => {
@@ -207,14 +211,16 @@ impl Inflater {
         };
         self.plain.extend_from_slice(&self.step[..made]);
         if self.plain.len() as u64 > self.left {
-            return Err(Damaged("a compressed transaction that contains more data than it declares"));
+            return Err(CorruptEvent(
+                "a compressed transaction that contains more data than it declares",
+            ));
         }
         Ok((taken, made))
     }
 
     /// Returns the first decompressed event once it is complete.
-    fn event(&mut self, events: &mut EventStreamReader) -> Result<Option<Event>, Damaged> {
-        const WRONG: Damaged = Damaged("an event in a compressed transaction");
+    fn event(&mut self, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
+        const WRONG: CorruptEvent = CorruptEvent("an event in a compressed transaction");
         let Some(size) = self.plain.get(9..13) else { return Ok(None) };
         let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
         if size < BinlogEventHeader::LEN || size as u64 > self.left {

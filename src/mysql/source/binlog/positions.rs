@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::gtid_set::{GtidSet, PositionForm};
+use crate::core::stream::gtid_set::{PositionForm, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT, is_at_or_after};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -38,9 +38,9 @@ pub(crate) async fn preferred_form(session: &mut Session) -> Result<PositionForm
 ///
 /// # Errors
 /// The server is of a kind that lacks this form, or the account may not see the binary log.
-pub async fn executed(session: &mut Session, form: PositionForm) -> Result<GtidSet, Error> {
+pub async fn executed(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
     if session.ignores_binlog() {
-        return Ok(GtidSet::default());
+        return Ok(TransactionSet::default());
     }
     let variable = match form {
         PositionForm::File => {
@@ -54,10 +54,10 @@ pub async fn executed(session: &mut Session, form: PositionForm) -> Result<GtidS
     parse_set(session, &text.unwrap_or_default())
 }
 
-/// Like `executed`, but returns the position in every form, so that `GtidSet::comparable_with` can select the one that the job
+/// Like `executed`, but returns the position in every form, so that `TransactionSet::comparable_with` can select the one that the job
 /// uses. The server's settings do not determine that form: a job keeps using file positions after GTIDs are enabled. The file
 /// form is omitted if the account lacks the privilege to read it.
-pub(crate) async fn executed_in_every_form(session: &mut Session) -> Result<GtidSet, Error> {
+pub(crate) async fn executed_in_every_form(session: &mut Session) -> Result<TransactionSet, Error> {
     let mut all = executed(session, session.flavor().gtid_form()).await?;
     match executed(session, PositionForm::File).await {
         Ok(file) => all.union(&file),
@@ -68,9 +68,9 @@ pub(crate) async fn executed_in_every_form(session: &mut Session) -> Result<Gtid
 }
 
 /// Returns the transactions that have been purged from the binary log.
-pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<GtidSet, Error> {
+pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
     if session.ignores_binlog() {
-        return Ok(GtidSet::default());
+        return Ok(TransactionSet::default());
     }
     if form == PositionForm::Gtids {
         let text = session.first::<String>("SELECT @@GLOBAL.gtid_purged").await?;
@@ -88,8 +88,8 @@ pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<
 }
 
 /// Returns the position in file form for a binlog file and offset.
-pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<GtidSet, Error> {
-    GtidSet::before(place).map_err(|error| Error::Unsuitable {
+pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSet, Error> {
+    TransactionSet::before(place).map_err(|error| Error::Unsuitable {
         object: format!("binary log of {}", session.address()),
         found: format!("the file name `{}`", error.found).into(),
         expected: "NAME.NUMBER with letters, digits, `.`, `-` and `_` only".into(),
@@ -101,8 +101,8 @@ pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<GtidSe
 ///
 /// # Errors
 /// The text is not a valid set.
-pub fn parse_set(session: &Session, text: &str) -> Result<GtidSet, Error> {
-    GtidSet::parse(text).map_err(|error| session.unexpected(format!("`{text}` ({error})"), "a GTID set"))
+pub fn parse_set(session: &Session, text: &str) -> Result<TransactionSet, Error> {
+    TransactionSet::parse(text).map_err(|error| session.unexpected(format!("`{text}` ({error})"), "a GTID set"))
 }
 
 /// Where the server's binlog ends now.
@@ -114,11 +114,11 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
         return Ok(END_OF_NO_LOG);
     }
     let row = session.first(session.flavor().binlog_status()).await?;
-    place_of(session, row)
+    parse_status(session, row)
 }
 
 /// Reads the answer to `Flavor::binlog_status`.
-pub(crate) fn place_of(session: &Session, mut row: Option<mysql_async::Row>) -> Result<BinlogPosition, Error> {
+pub(crate) fn parse_status(session: &Session, mut row: Option<mysql_async::Row>) -> Result<BinlogPosition, Error> {
     let position = row.as_mut().and_then(|row| {
         let (file, offset) = (row.take_opt(0)?.ok()?, row.take_opt(1)?.ok()?);
         Some(BinlogPosition { file, offset })
@@ -135,7 +135,7 @@ pub(crate) fn place_of(session: &Session, mut row: Option<mysql_async::Row>) -> 
 ///
 /// # Errors
 /// `TimedOut` after a minute.
-pub async fn require_visible(session: &mut Session, transactions: &GtidSet) -> Result<(), Error> {
+pub async fn require_visible(session: &mut Session, transactions: &TransactionSet) -> Result<(), Error> {
     for _ in 0..WAITS_MAX {
         if await_visible(session, transactions).await? {
             return Ok(());
@@ -148,7 +148,7 @@ pub async fn require_visible(session: &mut Session, transactions: &GtidSet) -> R
     })
 }
 
-async fn await_visible(session: &mut Session, transactions: &GtidSet) -> Result<bool, Error> {
+async fn await_visible(session: &mut Session, transactions: &TransactionSet) -> Result<bool, Error> {
     let deadline = Instant::now() + WAIT;
     match transactions.form() {
         None => Ok(true),

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::is_at_or_after;
 use crate::mysql::source::binlog::xid::Xid;
 
 #[derive(Debug, Default)]
 pub(crate) struct PreparedTransactions {
-    waiting: BTreeMap<Xid, Gtid>,
+    waiting: BTreeMap<Xid, TransactionId>,
     /// The position up to which the copy includes the rows of all committed XA transactions; `None` if this stream starts no
     /// copy.
     copied_until: Option<BinlogPosition>,
@@ -27,13 +27,13 @@ impl PreparedTransactions {
     }
 
     /// Adds a prepared transaction. Returns false if a transaction with that XID is already prepared.
-    pub(crate) fn insert(&mut self, xid: Xid, gtid: Gtid) -> bool {
+    pub(crate) fn insert(&mut self, xid: Xid, gtid: TransactionId) -> bool {
         self.waiting.insert(xid, gtid).is_none()
     }
 
     /// Removes a transaction when it commits or rolls back, and returns its GTID. Returns `None` if it was prepared before the
     /// stream began.
-    pub(crate) fn remove(&mut self, xid: &Xid) -> Option<Gtid> {
+    pub(crate) fn remove(&mut self, xid: &Xid) -> Option<TransactionId> {
         self.waiting.remove(xid)
     }
 

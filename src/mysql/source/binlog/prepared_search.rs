@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;
@@ -34,14 +34,15 @@ pub(crate) async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
 
 /// Returns the GTIDs of these prepared transactions. Returns `None` if any of their XA PREPARE events is not in the newest part
 /// of the binlog.
-pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<GtidSet>, Error> {
+pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<TransactionSet>, Error> {
     let form = positions::preferred_form(session).await?;
-    let mut missing: BTreeMap<String, Option<Gtid>> = open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
+    let mut missing: BTreeMap<String, Option<TransactionId>> =
+        open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
     let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());
     if *NOT_FOUND.lock().unwrap_or_else(PoisonError::into_inner) == Some(question.clone()) {
         return Ok(None);
     }
-    let mut found = GtidSet::default();
+    let mut found = TransactionSet::default();
     let mut bytes = 0;
     for (name, size) in listing::files(session).await?.into_iter().rev() {
         bytes += size;
@@ -71,9 +72,9 @@ async fn search_file(
     session: &mut Session,
     file: &str,
     form: PositionForm,
-    wanted: &mut BTreeMap<String, Option<Gtid>>,
+    wanted: &mut BTreeMap<String, Option<TransactionId>>,
 ) -> Result<(), Error> {
-    let (mut events, mut current) = (EventListing::of_file(file), None);
+    let (mut events, mut current) = (EventListing::for_file(file), None);
     while !events.is_at_end() {
         for event in events.next_page(session).await? {
             if event.begins_transaction() {

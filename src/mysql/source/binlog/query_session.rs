@@ -20,7 +20,7 @@ pub(crate) fn read(status: &[u8], default_schema: &str, seconds: u32) -> DdlSess
         ..DdlSession::default()
     };
     let mut cursor = ByteCursor::new(status);
-    while take_one(&mut cursor, &mut session, &mut None).is_some() {}
+    while read_variable(&mut cursor, &mut session, &mut None).is_some() {}
     session
 }
 
@@ -34,12 +34,12 @@ pub(crate) fn flags(status: &[u8]) -> u32 {
 /// not list them, which happens, for example, when foreign keys reference the changed table.
 pub(crate) fn updated_schemas(status: &[u8]) -> Option<Vec<String>> {
     let (mut cursor, mut updated) = (ByteCursor::new(status), None);
-    while take_one(&mut cursor, &mut DdlSession::default(), &mut updated).is_some() {}
+    while read_variable(&mut cursor, &mut DdlSession::default(), &mut updated).is_some() {}
     updated
 }
 
 /// Reads one variable. `None` at the end, or at a variable that this version does not know.
-fn take_one(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated: &mut Option<Vec<String>>) -> Option<()> {
+fn read_variable(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated: &mut Option<Vec<String>>) -> Option<()> {
     match cursor.uint(1)? {
         0 => {
             session.ignores_foreign_keys = cursor.uint(4)? & NO_FOREIGN_KEY_CHECKS != 0;
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_session_of_a_statement_is_read_past_what_does_not_matter() {
+    fn skips_irrelevant_status_variables() {
         let mut status = vec![0, 1, 2, 3, 4];
         status.extend([1, 4, 0, 0x10, 0, 0, 0, 0, 0]);
         status.extend([6, 3, b's', b't', b'd', 3, 10, 0, 2, 0]);
@@ -174,13 +174,13 @@ mod tests {
                 ignores_foreign_keys: true,
             }
         );
-        assert_eq!(session.reading().client_collation, 28);
-        assert_eq!(DdlSession::default().reading().client_collation, 255);
+        assert_eq!(session.parse_mode().client_collation, 28);
+        assert_eq!(DdlSession::default().parse_mode().client_collation, 255);
     }
 
     proptest! {
         #[test]
-        fn any_bytes_end(status in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn terminates_on_arbitrary_bytes(status in prop::collection::vec(any::<u8>(), 0..60)) {
             let _ = read(&status, "", 0);
         }
     }

@@ -11,11 +11,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{DatabaseSpec, SinkSpec};
-pub use crate::core::scope::wanted::Wanted;
+pub use crate::core::scope::wanted::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::stable_hash::uuid_of;
-use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::DumpStart;
 use crate::core::stream::reader_event::ReaderEvent;
@@ -28,7 +28,7 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
-use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::hidden_writes::HiddenWrites;
 use crate::mysql::source::binlog::marks::TransactionMarks;
 use crate::mysql::source::binlog::recording::Replayed;
@@ -38,7 +38,7 @@ use crate::mysql::source::binlog::{listing, positions};
 use crate::mysql::source::session;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
-const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
+const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Heartbeats that may be missed before the stream counts as dead.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 /// Minimum silence before a stream counts as dead, whatever the heartbeat interval, because a loaded server can be late.
@@ -57,14 +57,14 @@ pub struct ReaderOptions {
     /// The UUID that the function `replica_uuid` returns.
     pub replica_uuid: String,
     /// Transactions that are not to be sent.
-    pub from: GtidSet,
+    pub from: TransactionSet,
     /// How often an idle server reports its binlog position.
     pub heartbeat: Duration,
 }
 
 impl ReaderOptions {
     /// Returns the options for one of a job's readers; `salt` distinguishes several readers of the same server.
-    pub fn of_job(cluster: &ClusterId, job: &JobId, salt: u64, from: GtidSet, heartbeat: Duration) -> Self {
+    pub fn for_job(cluster: &ClusterId, job: &JobId, salt: u64, from: TransactionSet, heartbeat: Duration) -> Self {
         Self {
             server_id: server_id(cluster, job, salt),
             replica_uuid: replica_uuid(cluster, job, salt),
@@ -145,7 +145,7 @@ impl BinlogReader {
 
     /// Makes the reader emit these transactions without their changes.
     #[must_use]
-    pub fn skipping(mut self, skips: GtidSet) -> Self {
+    pub fn skipping(mut self, skips: TransactionSet) -> Self {
         self.assembler.skip(skips);
         self
     }
@@ -163,7 +163,7 @@ impl BinlogReader {
     pub fn for_sink(mut self, sink: &SinkSpec) -> Self {
         match sink {
             SinkSpec::Mysql(sink) => self.assembler.read_marks(sink.meta_schema.clone(), sink.reverse_job.clone()),
-            SinkSpec::Kafka(sink) => self.assembler.tell_details(sink.records.wants_query()),
+            SinkSpec::Kafka(sink) => self.assembler.enable_details(sink.records.wants_query()),
         }
         self
     }
@@ -179,7 +179,7 @@ impl BinlogReader {
     /// definitions.
     #[must_use]
     pub fn observing(mut self) -> Self {
-        self.assembler.only_observe();
+        self.assembler.set_observe_only();
         self
     }
 
@@ -189,19 +189,19 @@ impl BinlogReader {
             if let Some(event) = self.assembler.next_ready() {
                 return Ok(event);
             }
-            if let Some(ddl) = self.settle_time_zone().await? {
+            if let Some(ddl) = self.resolve_time_zone().await? {
                 return Ok(ReaderEvent::Ddl(ddl));
             }
             self.check_statement().await?;
             let assembled = match self.assembler.unconverted() {
-                Some(statement) => match Box::pin(client_charset::in_utf8(&self.database, statement)).await {
-                    Ok(text) => self.assembler.take_converted(text),
+                Some(statement) => match Box::pin(client_charset::convert_to_utf8(&self.database, statement)).await {
+                    Ok(text) => self.assembler.resume_converted(text),
                     Err(error) => Err(error),
                 },
                 None => match self.receive().await {
-                    Ok(Delivered::Event(event)) => self.assembler.take(&event),
-                    Ok(Delivered::Inner(event, end)) => self.assembler.take_inner(&event, end),
-                    Ok(Delivered::End) => Err(self.lost("the server ended the stream")),
+                    Ok(FeedItem::Event(event)) => self.assembler.push(&event),
+                    Ok(FeedItem::Inner(event, end)) => self.assembler.push_inner(&event, end),
+                    Ok(FeedItem::End) => Err(self.lost("the server ended the stream")),
                     Err(error) => Err(error),
                 },
             };
@@ -227,16 +227,16 @@ impl BinlogReader {
             return Ok(());
         };
         let doubt = Box::pin(self.hidden_writes.check(&self.database, &self.server_uuid, tables, &position)).await;
-        let checked = doubt.and_then(|doubt| self.assembler.take_checked(doubt));
+        let checked = doubt.and_then(|doubt| self.assembler.resume_checked(doubt));
         self.is_over |= checked.is_err();
         checked.map(drop)
     }
 
     /// Resolves the time zone of the pending schema change and returns the change; `None` if none is pending.
-    async fn settle_time_zone(&mut self) -> Result<Option<Box<Ddl>>, Error> {
+    async fn resolve_time_zone(&mut self) -> Result<Option<Box<Ddl>>, Error> {
         let Some(ddl) = &self.unzoned else { return Ok(None) };
         let table = self.assembler.scope().altered_table(ddl);
-        let settled = Box::pin(system_zone::settle(&self.database, ddl, table)).await;
+        let settled = Box::pin(system_zone::resolve(&self.database, ddl, table)).await;
         self.is_over = settled.is_err();
         let (settled, ddl) = (settled?, self.unzoned.take());
         Ok(ddl.map(|mut ddl| {
@@ -256,14 +256,14 @@ impl BinlogReader {
         }
     }
 
-    async fn receive(&mut self) -> Result<Delivered, Error> {
+    async fn receive(&mut self) -> Result<FeedItem, Error> {
         if self.is_over {
             return Err(self.lost("the stream has already ended"));
         }
         let connection = loop {
             match &mut self.input {
                 Input::Server(connection) => break connection,
-                Input::Relay(events) => match events.recv().await.unwrap_or(Ok(Replayed::Event(Delivered::End)))? {
+                Input::Relay(events) => match events.recv().await.unwrap_or(Ok(Replayed::Event(FeedItem::End)))? {
                     Replayed::Event(delivered) => return Ok(delivered),
                     Replayed::Live(connection) => self.input = Input::Server(connection),
                 },
@@ -272,12 +272,12 @@ impl BinlogReader {
         let limit = if self.has_events {
             self.event_limit
         } else {
-            FIRST_EVENT_LIMIT
+            FIRST_EVENT_TIMEOUT
         };
         let received = loop {
             let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
             let received = timeout_at(deadline, connection.next()).await;
-            let heard_until = connection.heard_at() + limit;
+            let heard_until = connection.last_received_at() + limit;
             if received.is_ok() || heard_until <= Instant::now() {
                 break received;
             }
@@ -306,7 +306,7 @@ impl BinlogReader {
 
 /// Configures the scope with this server's name case rules and the versioned comments that it executes.
 async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
-    session.recognize_hosting().await?;
+    session.detect_hosting().await?;
     let sql = "SELECT @@GLOBAL.lower_case_table_names <> 0, @@GLOBAL.explicit_defaults_for_timestamp";
     let (is_folding, has_explicit_timestamps) = session.first(sql).await?.unwrap_or_default();
     let scope = scope.on_server(session.flavor(), is_folding, has_explicit_timestamps);
@@ -345,9 +345,9 @@ pub(crate) async fn open_dump_at(
     let late = |_| Error::TimedOut {
         address: format!("{}:{}", database.host, database.port),
         operation: "the binlog dump",
-        limit: FIRST_EVENT_LIMIT,
+        limit: FIRST_EVENT_TIMEOUT,
     };
-    timeout(FIRST_EVENT_LIMIT, opening).await.map_err(late)?.map_err(explain)
+    timeout(FIRST_EVENT_TIMEOUT, opening).await.map_err(late)?.map_err(explain)
 }
 
 /// Classifies the error that ended a dump. A reader that was evicted by another with the same ID retries
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replica_ids_are_stable_and_belong_to_one_job_and_salt() {
+    fn replica_ids_are_stable_per_job_and_salt() {
         assert_eq!(ids("a", 0), ids("a", 0));
         assert_ne!(ids("a", 0).0, ids("b", 0).0);
         assert_ne!(ids("a", 0).1, ids("a", 1).1);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_may_read_on_any_thread() {
+    fn reader_is_send() {
         fn is_send<T: Send>(_: impl FnOnce(&'static mut BinlogReader) -> T) {}
         is_send(|reader| reader.next());
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
-use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
+use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::mysql::source::binlog::event::kind;
 use crate::mysql::source::binlog::marks::Mark;
 use crate::mysql::source::binlog::marks::TransactionMarks;
@@ -29,7 +29,7 @@ pub(crate) struct DumpRecorder {
     assembler: Assembler,
     received: u64,
     /// The open transaction and its commit time; `None` between transactions.
-    open: Option<(Gtid, u64)>,
+    open: Option<(TransactionId, u64)>,
 }
 
 impl DumpRecorder {
@@ -40,7 +40,7 @@ impl DumpRecorder {
             format!("{}:{}", database.host, database.port),
             Scope::of(Vec::new(), &[], None),
         );
-        assembler.only_observe();
+        assembler.set_observe_only();
         Ok(Self {
             connection: open_dump(database, Flavor::default(), options).await?,
             assembler,
@@ -51,14 +51,14 @@ impl DumpRecorder {
 
     /// Receives one event and appends the raw bytes to `bytes`. If the event ends a transaction, returns its GTID and commit
     /// time, and the length of the dump up to that point.
-    pub(crate) async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<((Gtid, u64), u64)>, Error> {
+    pub(crate) async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<((TransactionId, u64), u64)>, Error> {
         let known = bytes.len();
         let delivered = timeout(SILENCE_MAX, self.connection.next_with(|new| bytes.extend_from_slice(new))).await;
         self.received += (bytes.len() - known) as u64;
-        let first = match delivered.unwrap_or(Ok(Delivered::End))? {
-            Delivered::Event(event) => self.assembler.take(&event)?,
-            Delivered::Inner(event, end) => self.assembler.take_inner(&event, end)?,
-            Delivered::End => return Err(self.assembler.broken("the server ended the stream or stopped responding")),
+        let first = match delivered.unwrap_or(Ok(FeedItem::End))? {
+            FeedItem::Event(event) => self.assembler.push(&event)?,
+            FeedItem::Inner(event, end) => self.assembler.push_inner(&event, end)?,
+            FeedItem::End => return Err(self.assembler.broken("the server ended the stream or stopped responding")),
         };
         let mut ended = None;
         for event in first.into_iter().chain(std::iter::from_fn(|| self.assembler.next_ready())) {
@@ -73,7 +73,7 @@ impl DumpRecorder {
         Ok(ended.map(|gtid| (gtid, self.received - self.connection.unread() as u64)))
     }
 
-    pub(crate) fn is_between(&self) -> bool {
+    pub(crate) fn is_at_boundary(&self) -> bool {
         self.open.is_none()
     }
 }
@@ -81,7 +81,7 @@ impl DumpRecorder {
 /// What a reader gets from a relay log.
 #[derive(Debug)]
 pub(crate) enum Replayed {
-    Event(Delivered),
+    Event(FeedItem),
     /// The server still has all later transactions, and sends them on this connection.
     Live(Box<DumpConnection>),
 }
@@ -89,14 +89,14 @@ pub(crate) enum Replayed {
 /// Plays back recorded bytes as events. Like a real server, it omits the transactions that are already in `received`.
 pub(crate) struct DumpPlayer<'a> {
     feed: DumpFeed,
-    received: &'a mut GtidSet,
+    received: &'a mut TransactionSet,
     marks: TransactionMarks,
     is_skipping: bool,
 }
 
 impl<'a> DumpPlayer<'a> {
     /// Creates a player at the start of a dump. Each transaction that is played back is added to `received`.
-    pub(crate) fn new(received: &'a mut GtidSet) -> Self {
+    pub(crate) fn new(received: &'a mut TransactionSet) -> Self {
         Self {
             feed: DumpFeed::new(),
             received,
@@ -110,9 +110,9 @@ impl<'a> DumpPlayer<'a> {
     }
 
     /// Returns the next event; `None` if more bytes are needed.
-    pub(crate) fn pop(&mut self) -> Result<Option<Delivered>, Error> {
+    pub(crate) fn pop(&mut self) -> Result<Option<FeedItem>, Error> {
         while let Some(delivered) = self.feed.step().map_err(unreadable)? {
-            if let Delivered::Event(event) = &delivered {
+            if let FeedItem::Event(event) = &delivered {
                 match self.marks.read(event).map_err(unreadable)? {
                     Mark::Begin(head) => self.is_skipping = !self.received.add(&head.gtid),
                     _ => self.is_skipping &= event.header().event_type_raw() != kind::ROTATE,

@@ -10,7 +10,7 @@ use crate::core::row::change::{Change, Row};
 use crate::core::row::image::bitmap;
 use crate::core::row::image::is_set;
 use crate::core::row::layout::RowError;
-use crate::mysql::source::binlog::event::{ByteCursor, Damaged, kind};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
 use crate::mysql::source::binlog::partial_image;
 use crate::mysql::source::binlog::scope::ScopeTable;
 
@@ -18,7 +18,7 @@ use crate::mysql::source::binlog::scope::ScopeTable;
 pub(crate) enum RowsError {
     /// The event's header is truncated.
     #[error(transparent)]
-    Damaged(#[from] Damaged),
+    Damaged(#[from] CorruptEvent),
     #[error("damaged row: {0}")]
     Row(#[from] RowError),
     /// The image lacks columns that are needed to determine the change.
@@ -36,8 +36,8 @@ const SQL_FOREIGN_KEYS: u16 = 0x10;
 
 pub(crate) fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let head = RowsHead::read(event_kind, body, table)?;
-    let changes = if head.is_whole(table) {
-        whole(event_kind, Bytes::copy_from_slice(head.rows), table)?
+    let changes = if head.is_full(table) {
+        decode_full_rows(event_kind, Bytes::copy_from_slice(head.rows), table)?
     } else {
         partial_image::changes(event_kind, &head, table)?
     };
@@ -78,17 +78,17 @@ fn without_hidden_columns(mut change: Change, table: &ScopeTable) -> Result<Chan
         let (columns, mut image) = (table.layout.columns(), Vec::new());
         table
             .layout
-            .push_some(&row.0, &bitmap(columns, |at| at < columns - table.hidden_columns), &mut image)?;
+            .push_partial(&row.0, &bitmap(columns, |at| at < columns - table.hidden_columns), &mut image)?;
         *row = Row(image.into());
     }
     Ok(change)
 }
 
 /// Decodes an event whose rows include all columns.
-fn whole(event_kind: u8, bytes: Bytes, table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
+fn decode_full_rows(event_kind: u8, bytes: Bytes, table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let mut rows = Rows { bytes, at: 0, table };
     let mut changes = Vec::new();
-    while !rows.is_over() {
+    while !rows.is_exhausted() {
         let id = table.id;
         let row = rows.next()?;
         changes.push(match event_kind {
@@ -117,7 +117,7 @@ pub(crate) struct RowsHead<'a> {
 
 impl<'a> RowsHead<'a> {
     fn read(event_kind: u8, body: &'a [u8], table: &ScopeTable) -> Result<Self, RowsError> {
-        const WRONG: Damaged = Damaged("rows event");
+        const WRONG: CorruptEvent = CorruptEvent("rows event");
         let is_partial_json = event_kind == kind::PARTIAL_UPDATE_ROWS;
         let mut cursor = ByteCursor::new(body);
         // Skip the table ID.
@@ -149,7 +149,7 @@ impl<'a> RowsHead<'a> {
         })
     }
 
-    fn is_whole(&self, table: &ScopeTable) -> bool {
+    fn is_full(&self, table: &ScopeTable) -> bool {
         let all = |bits: &[u8]| (0..table.layout.columns()).all(|at| is_set(bits, at));
         !self.is_partial_json && all(self.present) && all(self.present_after)
     }
@@ -162,7 +162,7 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    fn is_over(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.at >= self.bytes.len()
     }
 
@@ -198,7 +198,7 @@ mod tests {
     const HEAD: [u8; 11] = [7, 0, 0, 0, 0, 0, 1, 0, 2, 0, 2];
 
     #[test]
-    fn what_the_engine_cascades_from_is_marked_by_the_flags_of_the_event() {
+    fn event_flags_mark_cascading_changes() {
         let mut parent = table();
         parent.referenced = Some([0].into());
         let cascades = |flags: u8, event_kind: u8, rows: &[u8]| {
@@ -255,14 +255,14 @@ mod tests {
     }
 
     #[test]
-    fn an_update_without_its_second_image_is_an_error() {
+    fn update_without_after_image_is_error() {
         let cut = [&HEAD[..], &[3, 3], &[2, 9]].concat();
         assert!(changes(kind::UPDATE_ROWS, &cut, &table()).is_err());
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_changes_or_an_error(tail in prop::collection::vec(0u8..12, 0..60), event_kind in 23u8..40) {
+        fn arbitrary_bytes_never_panic(tail in prop::collection::vec(0u8..12, 0..60), event_kind in 23u8..40) {
             let _ = changes(event_kind, &tail, &table());
             let _ = changes(event_kind, &[&HEAD[..], &[3, 3], &tail].concat(), &table());
             let _ = changes(event_kind, &[&HEAD[..], &[1, 2], &tail].concat(), &table());

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::ddl::ddl_plan::{self, DdlPosition, TableRole};
-use crate::core::ddl::scope::{ReplicatedNames, Touch, changes_rows};
+use crate::core::ddl::scope::{ReplicatedNames, TableImpact, changes_rows};
 use crate::core::ddl::statement::{self, DdlStatement, TableBody};
 use crate::core::row::cascade::referenced;
 use crate::core::row::layout::RowLayout;
-use crate::core::scope::selection::Chosen;
-use crate::core::scope::wanted::Wanted;
-use crate::core::sql::token::Reading;
+use crate::core::scope::selection::SelectedTable;
+use crate::core::scope::wanted::TableSelector;
+use crate::core::sql::token::ParseMode;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::core::table::definition::{definition_lines, quoted};
@@ -43,7 +43,7 @@ pub(super) const HIDDEN_COLUMN: &str = "";
 pub struct Scope {
     schemas: HashMap<String, HashMap<String, Arc<ScopeTable>>>,
     /// What the job selects. `None` if only existing tables count.
-    wanted: Option<Wanted>,
+    wanted: Option<TableSelector>,
     /// The names of the existing tables, plus the table names that the job lists explicitly.
     names_known: Vec<TableName>,
     names: ReplicatedNames,
@@ -65,9 +65,9 @@ pub(crate) struct ScopeTable {
     pub schema: TableSchema,
     pub layout: RowLayout,
     /// What each column becomes when an INSERT leaves it out.
-    pub left_out: Vec<LeftOut>,
+    pub left_out: Vec<OmittedValue>,
     /// The transactions that had been executed when the table's definition was read. Their changes to this table are ignored.
-    pub since: GtidSet,
+    pub since: TransactionSet,
     /// The columns that cascading foreign keys of other tables reference; `None` if there are no such keys.
     pub referenced: Option<BTreeSet<usize>>,
     /// How many of the last columns of `schema` exist only in the binary log.
@@ -78,21 +78,21 @@ pub(crate) struct ScopeTable {
 
 /// The value of a column that both an INSERT and its row image omit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LeftOut {
+pub(crate) enum OmittedValue {
     Null,
     Value(Vec<u8>),
     Unknown,
 }
 
 impl ScopeTable {
-    pub(crate) fn new(id: SchemaId, schema: TableSchema, since: GtidSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: TableSchema, since: TransactionSet) -> Self {
         let layout = RowLayout::new(&schema);
         let left_out = |(at, column): (usize, &Column)| match schema.defaults.as_ref().map(|defaults| defaults.get(&at)) {
             Some(Some(hex)) => HEXLOWER_PERMISSIVE
                 .decode(hex.as_bytes())
-                .map_or(LeftOut::Unknown, LeftOut::Value),
-            Some(None) if column.is_nullable || column.is_generated => LeftOut::Null,
-            Some(None) | None => LeftOut::Unknown,
+                .map_or(OmittedValue::Unknown, OmittedValue::Value),
+            Some(None) if column.is_nullable || column.is_generated => OmittedValue::Null,
+            Some(None) | None => OmittedValue::Unknown,
         };
         Self {
             id,
@@ -125,7 +125,7 @@ impl ScopeTable {
         // Generated columns that are not optional are needed, so a missing value must be an error instead of becoming NULL.
         for (left_out, column) in table.left_out.iter_mut().zip(&table.schema.columns) {
             if column.is_generated {
-                *left_out = LeftOut::Unknown;
+                *left_out = OmittedValue::Unknown;
             }
         }
         Self {
@@ -138,14 +138,14 @@ impl ScopeTable {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum StatementEffect {
     Elsewhere,
     /// The statement affects no replicated table, but row events follow in the same transaction.
     ElsewhereWithRows,
     /// The statement changes replicated tables, and the target must apply these steps.
     Steps(DdlKind, Vec<DdlStep>),
     /// The statement may affect a replicated table, but cannot be applied.
-    Refused(Touch),
+    Refused(TableImpact),
 }
 
 impl Scope {
@@ -155,7 +155,7 @@ impl Scope {
 
     /// Builds the scope from these tables and the job's table selection `wanted`. `copy` identifies the tables whose definitions
     /// were read after the job began.
-    pub fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<Wanted>) -> Self {
+    pub fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<TableSelector>) -> Self {
         Self::default().next(
             tables.iter().map(|(id, schema)| (*id, schema)),
             copy,
@@ -169,7 +169,7 @@ impl Scope {
         &self,
         tables: impl Iterator<Item = (SchemaId, &'a TableSchema)> + Clone,
         copy: &[CopyRow],
-        wanted: Option<Wanted>,
+        wanted: Option<TableSelector>,
         catalog: Catalog,
     ) -> Self {
         let mut children: HashMap<&TableName, Vec<&TableSchema>> = HashMap::new();
@@ -178,7 +178,7 @@ impl Scope {
                 children.entry(&cascade.parent).or_default().push(child);
             }
         }
-        let since: HashMap<&TableName, &GtidSet> = copy.iter().map(|row| (&row.table, &row.since)).collect();
+        let since: HashMap<&TableName, &TransactionSet> = copy.iter().map(|row| (&row.table, &row.since)).collect();
         let mut names_known = wanted.as_ref().map(|wanted| wanted.exact.clone()).unwrap_or_default();
         let mut schemas: HashMap<String, HashMap<String, Arc<ScopeTable>>> = HashMap::new();
         for (id, schema) in tables {
@@ -289,7 +289,7 @@ impl Scope {
     }
 
     /// Returns a statement as the server executed it, including the versioned comments that apply to its version.
-    pub(crate) fn executed<'a>(&self, text: &'a [u8], reading: Reading) -> Cow<'a, [u8]> {
+    pub(crate) fn executed<'a>(&self, text: &'a [u8], reading: ParseMode) -> Cow<'a, [u8]> {
         match std::str::from_utf8(text) {
             Ok(text) if text.contains("/*!") || text.contains("/*M!") => {
                 Cow::Owned(self.flavor.executed_text(text, reading).into_bytes())
@@ -300,19 +300,23 @@ impl Scope {
 
     /// Returns the statement without the syntax that only the source understands.
     pub(super) fn portable(&self, text: &[u8], session: &DdlSession) -> PortableStatement {
-        let definition_of = |name| Some(self.table_or_ghost(&self.spelled(name))?.create_sql.as_str());
+        let definition_of = |name| Some(self.table_or_ghost(&self.canonical_name(name))?.create_sql.as_str());
         self.flavor
-            .portable(&self.executed(text, session.reading()), session, definition_of)
+            .portable(&self.executed(text, session.parse_mode()), session, definition_of)
     }
 
     /// Returns the effect of a `CREATE TABLE` that first drops an existing table of the same name; `None` if that table is not in
     /// the job.
-    pub(super) fn replacement(&self, text: &[u8], session: &DdlSession, gtid: &Gtid) -> Option<Meaning> {
-        let DdlStatement::CreateTable { table, .. } = statement::read(text, session.reading(), &session.default_schema)? else {
+    pub(super) fn replacement(&self, text: &[u8], session: &DdlSession, gtid: &TransactionId) -> Option<StatementEffect> {
+        let DdlStatement::CreateTable { table, .. } = statement::read(text, session.parse_mode(), &session.default_schema)?
+        else {
             return None;
         };
-        let table = Some(self.spelled(table)).filter(|table| self.role(table, gtid) == TableRole::Known)?;
-        Some(Meaning::Steps(DdlKind::DropTable, vec![DdlStep::Replace { table, by: None }]))
+        let table = Some(self.canonical_name(table)).filter(|table| self.role(table, gtid) == TableRole::Known)?;
+        Some(StatementEffect::Steps(
+            DdlKind::DropTable,
+            vec![DdlStep::Replace { table, by: None }],
+        ))
     }
 
     pub(crate) fn find(&self, schema: &[u8], table: &[u8]) -> Option<&Arc<ScopeTable>> {
@@ -325,7 +329,7 @@ impl Scope {
     pub(crate) fn find_ghost(&self, schema: &[u8], table: &[u8]) -> Option<ScopeTable> {
         let mut ghosts = self.catalog.ghosts().iter().map(|ghost| &ghost.definition);
         let ghost = ghosts.find(|ghost| ghost.name.schema.as_bytes() == schema && ghost.name.table.as_bytes() == table)?;
-        Some(ScopeTable::new(GHOST, ghost.clone(), GtidSet::default()))
+        Some(ScopeTable::new(GHOST, ghost.clone(), TransactionSet::default()))
     }
 
     pub(super) fn is_folding(&self) -> bool {
@@ -338,17 +342,17 @@ impl Scope {
 
     /// Classifies a statement as a table definition change, a statement-format row change, or something else. `status` holds the
     /// event's status variables.
-    pub(crate) fn meaning(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &Gtid) -> Meaning {
-        let Some(mut statement) = statement::read(text, session.reading(), &session.default_schema) else {
+    pub(crate) fn classify(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &TransactionId) -> StatementEffect {
+        let Some(mut statement) = statement::read(text, session.parse_mode(), &session.default_schema) else {
             if changes_rows(text) {
                 return match self.names.touched_by_rows(updated_schemas(status).as_deref()) {
-                    Touch::No => Meaning::Elsewhere,
-                    touch => Meaning::Refused(touch),
+                    TableImpact::No => StatementEffect::Elsewhere,
+                    touch => StatementEffect::Refused(touch),
                 };
             }
             return match self.names.touched_by(text, &session.default_schema) {
-                Touch::No => Meaning::Elsewhere,
-                touch => Meaning::Refused(touch),
+                TableImpact::No => StatementEffect::Elsewhere,
+                touch => StatementEffect::Refused(touch),
             };
         };
         let has_rows = matches!(
@@ -359,10 +363,10 @@ impl Scope {
             }
         );
         for name in statement.tables_mut() {
-            *name = self.spelled(name.clone());
+            *name = self.canonical_name(name.clone());
         }
         if let Some(schema) = statement.database_mut() {
-            *schema = self.spelled_schema(schema);
+            *schema = self.canonical_schema(schema);
         }
         let kind = statement.kind();
         let position = DdlPosition {
@@ -373,16 +377,16 @@ impl Scope {
             is_parent: &|name| self.tables().any(|table| foreign_key::parents(&table.schema).contains(name)),
             tables_in: &|schema| self.tables_in(schema),
         };
-        let steps = self.possible(ddl_plan::steps(statement, &position));
+        let steps = self.applicable_steps(ddl_plan::steps(statement, &position));
         let kind = self.kind_of_swap(&steps).unwrap_or(kind);
         match (steps.is_empty(), has_rows) {
-            (false, _) => Meaning::Steps(kind, steps),
-            (true, true) => Meaning::ElsewhereWithRows,
-            (true, false) => Meaning::Elsewhere,
+            (false, _) => StatementEffect::Steps(kind, steps),
+            (true, true) => StatementEffect::ElsewhereWithRows,
+            (true, false) => StatementEffect::Elsewhere,
         }
     }
 
-    fn spelled_schema(&self, schema: &str) -> String {
+    fn canonical_schema(&self, schema: &str) -> String {
         if !self.is_folding {
             return schema.to_owned();
         }
@@ -438,14 +442,14 @@ impl Scope {
         self.schemas.get(&name.schema)?.get(&name.table)
     }
 
-    pub(crate) fn choice(&self, name: &TableName) -> Option<Chosen> {
+    pub(crate) fn choice(&self, name: &TableName) -> Option<SelectedTable> {
         self.wanted.as_ref()?.choice(name)
     }
 
     /// Returns the steps in a form that can be applied. If a renamed table now matches a rule that selects different rows, the
     /// table is copied again.
-    fn possible(&self, steps: Vec<DdlStep>) -> Vec<DdlStep> {
-        let way = |name: &TableName| self.choice(name).map(|chosen| chosen.way());
+    fn applicable_steps(&self, steps: Vec<DdlStep>) -> Vec<DdlStep> {
+        let way = |name: &TableName| self.choice(name).map(|chosen| chosen.mapping());
         let Some(DdlStep::Rename { pairs, moved }) = steps.iter().find(|step| matches!(step, DdlStep::Rename { .. })) else {
             return steps;
         };
@@ -484,12 +488,12 @@ impl Scope {
 
     /// Returns the tables whose definitions were read after this transaction, so that the transaction must not be applied to
     /// them.
-    pub(crate) fn covered(&self, gtid: &Gtid) -> Vec<SchemaId> {
+    pub(crate) fn covered(&self, gtid: &TransactionId) -> Vec<SchemaId> {
         let tables = self.tables().filter(|table| table.since.contains(gtid));
         tables.map(|table| table.id).collect()
     }
 
-    fn role(&self, name: &TableName, gtid: &Gtid) -> TableRole {
+    fn role(&self, name: &TableName, gtid: &TransactionId) -> TableRole {
         match self.known(name) {
             Some(table) if table.since.contains(gtid) => TableRole::Covered,
             Some(_) => TableRole::Known,
@@ -499,7 +503,7 @@ impl Scope {
     }
 
     /// The name as the server and the job spell it.
-    pub(crate) fn spelled(&self, name: TableName) -> TableName {
+    pub(crate) fn canonical_name(&self, name: TableName) -> TableName {
         if !self.is_folding {
             return name;
         }
@@ -528,41 +532,41 @@ mod tests {
     fn scope() -> Scope {
         let table = table_of(vec![ColumnKind::Year], 1);
         let row = CopyRow {
-            since: GtidSet::parse("11111111-1111-1111-1111-111111111111:1-5").unwrap(),
-            ..CopyRow::begun(name("t"), None)
+            since: TransactionSet::parse("11111111-1111-1111-1111-111111111111:1-5").unwrap(),
+            ..CopyRow::started(name("t"), None)
         };
-        let wanted = Wanted {
+        let wanted = TableSelector {
             exact: vec![name("t"), name("m")],
-            ..Wanted::default()
+            ..TableSelector::default()
         };
         Scope::of(vec![(SchemaId(0), table)], &[row], Some(wanted))
     }
 
-    fn meaning(scope: &Scope, text: &str, number: u64) -> Meaning {
+    fn meaning(scope: &Scope, text: &str, number: u64) -> StatementEffect {
         let gtid = format!("11111111-1111-1111-1111-111111111111:{number}").parse().unwrap();
         let session = DdlSession {
             default_schema: "s".into(),
             ..DdlSession::default()
         };
-        scope.meaning(text.as_bytes(), &[], &session, &gtid)
+        scope.classify(text.as_bytes(), &[], &session, &gtid)
     }
 
     #[test]
-    fn statements_before_a_table_was_inspected_are_ignored() {
-        let execute = Meaning::Steps(
+    fn ddl_older_than_definition_is_ignored() {
+        let execute = StatementEffect::Steps(
             DdlKind::AlterTable,
             vec![DdlStep::Execute {
                 table: name("t"),
                 rows: RowEffect::Derived,
             }],
         );
-        assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 5), Meaning::Elsewhere);
+        assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 5), StatementEffect::Elsewhere);
         assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 6), execute);
     }
 
     #[test]
-    fn a_wanted_table_that_is_created_is_inspected() {
-        let replace = Meaning::Steps(
+    fn newly_created_table_is_inspected() {
+        let replace = StatementEffect::Steps(
             DdlKind::CreateTable,
             vec![DdlStep::Replace {
                 table: name("m"),
@@ -571,12 +575,12 @@ mod tests {
         );
         assert_eq!(meaning(&scope(), "CREATE TABLE m LIKE x", 9), replace);
         let made = meaning(&scope(), "CREATE TABLE `x` (a INT) START TRANSACTION", 9);
-        assert_eq!(made, Meaning::ElsewhereWithRows);
+        assert_eq!(made, StatementEffect::ElsewhereWithRows);
     }
 
     #[test]
-    fn the_defaults_of_a_schema_matter_when_it_has_tables_of_the_job() {
-        let schema = Meaning::Steps(
+    fn schema_defaults_matter_only_for_job_schemas() {
+        let schema = StatementEffect::Steps(
             DdlKind::AlterTable,
             vec![DdlStep::AlterSchema {
                 schema: "s".into(),
@@ -584,25 +588,30 @@ mod tests {
             }],
         );
         assert_eq!(meaning(&scope(), "ALTER DATABASE CHARACTER SET latin1", 9), schema);
-        assert_eq!(meaning(&scope(), "CREATE DATABASE x", 9), Meaning::Elsewhere);
+        assert_eq!(meaning(&scope(), "CREATE DATABASE x", 9), StatementEffect::Elsewhere);
     }
 
     #[test]
-    fn names_fold_only_where_the_server_folds_them() {
+    fn case_folding_follows_server() {
         let dropped = "DROP TABLE S.T";
-        assert_eq!(meaning(&scope(), dropped, 9), Meaning::Elsewhere);
-        let steps = |kind| Meaning::Steps(kind, vec![DdlStep::Drop { table: name("t") }]);
+        assert_eq!(meaning(&scope(), dropped, 9), StatementEffect::Elsewhere);
+        let steps = |kind| StatementEffect::Steps(kind, vec![DdlStep::Drop { table: name("t") }]);
         assert_eq!(
             meaning(&scope().on_server(Flavor::default(), true, true), dropped, 9),
             steps(DdlKind::DropTable)
         );
         let all = meaning(&scope().on_server(Flavor::default(), true, true), "DROP DATABASE S", 9);
-        assert!(matches!(all, Meaning::Steps(DdlKind::DropDatabase, steps) if steps[0] == DdlStep::Drop { table: name("t") }));
-        assert_eq!(meaning(&scope(), "DROP DATABASE S", 9), Meaning::Elsewhere);
+        assert!(
+            matches!(all, StatementEffect::Steps(DdlKind::DropDatabase, steps) if steps[0] == DdlStep::Drop { table: name("t") })
+        );
+        assert_eq!(meaning(&scope(), "DROP DATABASE S", 9), StatementEffect::Elsewhere);
     }
 
     #[test]
-    fn a_column_that_is_called_like_a_table_of_the_job_is_none() {
-        assert_eq!(meaning(&scope(), "ALTER TABLE x ADD COLUMN t INT", 9), Meaning::Elsewhere);
+    fn column_name_is_not_mistaken_for_table() {
+        assert_eq!(
+            meaning(&scope(), "ALTER TABLE x ADD COLUMN t INT", 9),
+            StatementEffect::Elsewhere
+        );
     }
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::{GtidSet, PositionForm, SourceId};
+use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, DumpStart, FIRST_EVENT, is_at_or_after};
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
-use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::kind;
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::binlog::listing::{self, EventListing};
@@ -29,9 +29,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `Unsuitable`: there is no such file, or the position is not between two transactions.
-pub(crate) async fn executed_before(session: &mut Session, start: &BinlogPosition, form: PositionForm) -> Result<GtidSet, Error> {
+pub(crate) async fn executed_before(
+    session: &mut Session,
+    start: &BinlogPosition,
+    form: PositionForm,
+) -> Result<TransactionSet, Error> {
     require_file(session, &start.file).await?;
-    let (mut events, mut executed, mut open) = (EventListing::of_file(&start.file), GtidSet::default(), None);
+    let (mut events, mut executed, mut open) = (EventListing::for_file(&start.file), TransactionSet::default(), None);
     let mut next = None;
     while next.is_none() && !events.is_at_end() {
         for event in events.next_page(session).await? {
@@ -49,7 +53,7 @@ pub(crate) async fn executed_before(session: &mut Session, start: &BinlogPositio
         }
     }
     let found = match (next, open) {
-        (Some(next), _) if next.offset == start.offset && (next.begins_transaction() || next.is_of_file()) => None,
+        (Some(next), _) if next.offset == start.offset && (next.begins_transaction() || next.is_file_level()) => None,
         (None, _) if events.offset() == start.offset => None,
         (None, _) => Some(format!("after the last event, which ends at {}", events.offset())),
         (Some(_), Some((gtid, begin))) => Some(format!("inside transaction {gtid}, which begins at {begin}")),
@@ -95,7 +99,7 @@ async fn require_file(session: &mut Session, file: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// `Unsuitable`: the set's form differs from the server's positions, or it has transactions that the server lacks.
-pub(crate) async fn checked_set(session: &mut Session, given: &GtidSet) -> Result<GtidSet, Error> {
+pub(crate) async fn checked_set(session: &mut Session, given: &TransactionSet) -> Result<TransactionSet, Error> {
     let form = positions::preferred_form(session).await?;
     let executed = positions::executed(session, form).await?;
     let missing = given.subtract(&executed);
@@ -104,7 +108,7 @@ pub(crate) async fn checked_set(session: &mut Session, given: &GtidSet) -> Resul
     }
     Err(Error::Unsuitable {
         object: format!("the job's start position on server {}", session.address()),
-        found: format!("{} that this server has not executed", missing.described()).into(),
+        found: format!("{} that this server has not executed", missing.describe()).into(),
         expected: "only transactions that the server has already executed, because the job would skip any listed transaction \
             that the server executes later"
             .into(),
@@ -120,7 +124,7 @@ pub(crate) async fn checked_set(session: &mut Session, given: &GtidSet) -> Resul
 }
 
 /// Refuses a start position that does not uniquely determine which transactions precede it.
-async fn require_unambiguous(session: &mut Session, given: &GtidSet, executed: &GtidSet) -> Result<(), Error> {
+async fn require_unambiguous(session: &mut Session, given: &TransactionSet, executed: &TransactionSet) -> Result<(), Error> {
     let is_rival = |other: &SourceId, named: &SourceId| match (other, named) {
         (SourceId::Domain { domain, .. }, SourceId::Domain { domain: same, .. }) => domain == same,
         _ => false,
@@ -168,21 +172,21 @@ impl TimeSearch<'_> {
     ///
     /// # Errors
     /// Same as `file`.
-    pub(crate) async fn place(&mut self) -> Result<BinlogPosition, Error> {
+    pub(crate) async fn find_position(&mut self) -> Result<BinlogPosition, Error> {
         let file = self.file().await?;
         let end = binlog_end(self.session).await?;
         let mut dump = self.open(&file).await?;
-        let mut marks = TransactionMarks::new(PositionForm::File, GtidSet::default());
+        let mut marks = TransactionMarks::new(PositionForm::File, TransactionSet::default());
         let found = loop {
-            let (before, event) = (marks.place().clone(), self.next_event(&mut dump).await?);
+            let (before, event) = (marks.position().clone(), self.next_event(&mut dump).await?);
             let mark = marks
                 .read(&event)
                 .map_err(|error| self.session.unexpected(error.to_string(), "an event"))?;
             match mark {
                 Mark::Begin(head) if head.local_commit_us / 1_000_000 >= self.seconds => {
-                    break head.gtid.source.place(head.gtid.number).unwrap_or(before);
+                    break head.gtid.source.binlog_position(head.gtid.number).unwrap_or(before);
                 }
-                _ if is_at_or_after(marks.place(), &end) => break end,
+                _ if is_at_or_after(marks.position(), &end) => break end,
                 _ => {}
             }
         };
@@ -242,12 +246,12 @@ impl TimeSearch<'_> {
         loop {
             match timeout(SILENCE_MAX, dump.next())
                 .await
-                .unwrap_or(Ok(Delivered::End))
+                .unwrap_or(Ok(FeedItem::End))
                 .map_err(explain)?
             {
-                Delivered::Event(event) => return Ok(event),
-                Delivered::Inner(..) => {}
-                Delivered::End => {
+                FeedItem::Event(event) => return Ok(event),
+                FeedItem::Inner(..) => {}
+                FeedItem::End => {
                     let (address, reason) = (self.session.address().to_owned(), "the binlog dump has ended".into());
                     return Err(Error::Lost { address, reason });
                 }

@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 
 use crate::core::ddl::rewrite;
-use crate::core::ddl::scope::Touch;
+use crate::core::ddl::scope::TableImpact;
 use crate::core::redactable::Redactable;
-use crate::core::sql::client_charset::is_to_be_written_anew;
-use crate::core::sql::token::Reading;
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::sql::client_charset::needs_conversion;
+use crate::core::sql::token::ParseMode;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::DdlStep;
@@ -19,7 +19,7 @@ use crate::core::stream::schema_change::{Ddl, DdlSession};
 use crate::mysql::flavor::PortableStatement;
 use crate::mysql::flavor::UTF8MB4_GENERAL_CI;
 use crate::mysql::source::binlog::event::{Query, excerpt};
-use crate::mysql::source::binlog::scope::{Meaning, Scope};
+use crate::mysql::source::binlog::scope::{Scope, StatementEffect};
 
 /// A statement with the session it ran in.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub(crate) enum Effect {
     /// The statement changes the definition of replicated tables, or the defaults of a schema that contains replicated tables.
     SchemaChange(Box<Ddl>),
     /// The statement may affect a replicated table, but cannot be replicated.
-    Refused(Touch),
+    Refused(TableImpact),
 }
 
 impl<'a> Statement<'a> {
@@ -61,11 +61,11 @@ impl<'a> Statement<'a> {
 
     /// Number of the collation of the client's character set.
     pub(crate) fn client_collation(&self) -> u16 {
-        self.session.reading().client_collation
+        self.session.parse_mode().client_collation
     }
 
-    pub(crate) fn reading(&self) -> Reading {
-        self.session.reading()
+    pub(crate) fn parse_mode(&self) -> ParseMode {
+        self.session.parse_mode()
     }
 
     /// Offset in the binlog file at which its event ends.
@@ -74,13 +74,13 @@ impl<'a> Statement<'a> {
     }
 
     /// The statement as an error shows it: at most 200 characters, and its default schema.
-    pub(crate) fn shown(&self) -> (Redactable, &str) {
+    pub(crate) fn excerpt(&self) -> (Redactable, &str) {
         (excerpt(&self.text), &self.session.default_schema)
     }
 
     /// Whether the statement's meaning depends on characters that only the source can convert.
     pub(crate) fn needs_conversion(&self) -> bool {
-        is_to_be_written_anew(&self.text, self.session.reading())
+        needs_conversion(&self.text, self.session.parse_mode())
     }
 
     pub(crate) fn into_owned(self) -> Statement<'static> {
@@ -106,16 +106,16 @@ impl<'a> Statement<'a> {
 
     /// Returns the statement's effect on the tables in `scope`. `gtid` and `position` are the ID and end position of its
     /// transaction.
-    pub(crate) fn effect(&self, scope: &Scope, gtid: &Gtid, commit_us: u64, position: BinlogPosition) -> Effect {
+    pub(crate) fn effect(&self, scope: &Scope, gtid: &TransactionId, commit_us: u64, position: BinlogPosition) -> Effect {
         let PortableStatement { text, replaces_table } = scope.portable(&self.text, &self.session);
         let replacement = replaces_table
             .then(|| scope.replacement(&text, &self.session, gtid))
             .flatten();
-        let (kind, mut steps) = match replacement.unwrap_or_else(|| scope.meaning(&text, &self.status, &self.session, gtid)) {
-            Meaning::Elsewhere => return Effect::None { has_rows: false },
-            Meaning::ElsewhereWithRows => return Effect::None { has_rows: true },
-            Meaning::Refused(touch) => return Effect::Refused(touch),
-            Meaning::Steps(kind, steps) => (kind, steps),
+        let (kind, mut steps) = match replacement.unwrap_or_else(|| scope.classify(&text, &self.status, &self.session, gtid)) {
+            StatementEffect::Elsewhere => return Effect::None { has_rows: false },
+            StatementEffect::ElsewhereWithRows => return Effect::None { has_rows: true },
+            StatementEffect::Refused(touch) => return Effect::Refused(touch),
+            StatementEffect::Steps(kind, steps) => (kind, steps),
         };
         // The log does not show which tables a failed DROP TABLE actually dropped. Use `Replace` steps instead, which look up
         // each table on the source.
@@ -127,9 +127,9 @@ impl<'a> Statement<'a> {
                 };
             }
         }
-        let effective = scope.flavor().without_ignored_keys(&text, self.session.reading());
-        let statement = rewrite::portable(&effective, self.session.reading(), &self.session.default_schema, &|name| {
-            scope.spelled(name)
+        let effective = scope.flavor().without_ignored_keys(&text, self.session.parse_mode());
+        let statement = rewrite::portable(&effective, self.session.parse_mode(), &self.session.default_schema, &|name| {
+            scope.canonical_name(name)
         });
         let mut ddl = Box::new(Ddl {
             gtid: gtid.clone(),
@@ -146,7 +146,7 @@ impl<'a> Statement<'a> {
             indexes: None,
             author: None,
             resolution: None,
-            origin: Origin::of_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),
+            origin: Origin::from_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),
         });
         scope.annotate(&mut ddl);
         Effect::SchemaChange(ddl)

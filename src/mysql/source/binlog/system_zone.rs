@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::ddl::time_zone::{Moment, ZoneUse, offset_text};
+use crate::core::ddl::time_zone::{TimeLiteral, ZoneUse, offset_text};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::schema_change::{Ddl, DdlStep, RowEffect};
@@ -23,7 +23,7 @@ const LAST_S: u32 = 2_145_000_000;
 
 /// A schema change's statement and time zone, after a named zone has been replaced with a UTC offset where possible.
 #[derive(Debug)]
-pub(crate) struct Settled {
+pub(crate) struct ResolvedZone {
     statement: Vec<u8>,
     time_zone: Option<String>,
     gap: Option<ZoneGap>,
@@ -36,7 +36,7 @@ enum ZoneGap {
     Definition,
 }
 
-impl Settled {
+impl ResolvedZone {
     pub(crate) fn apply(self, ddl: &mut Ddl) {
         ddl.statement = self.statement;
         ddl.session.time_zone = self.time_zone;
@@ -67,32 +67,32 @@ pub(crate) fn is_needed(ddl: &Ddl) -> bool {
 }
 
 /// Asks the source how the time zone affects the statement on this table.
-pub(crate) async fn settle(database: &DatabaseSpec, ddl: &Ddl, table: Option<&TableSchema>) -> Result<Settled, Error> {
+pub(crate) async fn resolve(database: &DatabaseSpec, ddl: &Ddl, table: Option<&TableSchema>) -> Result<ResolvedZone, Error> {
     let mut session = session::connect(database).await?;
     let name = ddl.session.time_zone.clone().unwrap_or_default();
     session
         .execute(format!("SET SESSION time_zone = {}", quote::text(&name)))
         .await?;
-    let found = settled(&mut session, ddl, table, name).await;
+    let found = resolve_on(&mut session, ddl, table, name).await;
     session.close().await;
     found
 }
 
-async fn settled(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, name: String) -> Result<Settled, Error> {
-    let as_it_is = |time_zone: Option<String>| Settled {
+async fn resolve_on(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, name: String) -> Result<ResolvedZone, Error> {
+    let as_it_is = |time_zone: Option<String>| ResolvedZone {
         statement: ddl.statement.clone(),
         time_zone,
         gap: None,
     };
-    if let Some(offset) = steady_offset(session).await? {
+    if let Some(offset) = fixed_offset(session).await? {
         return Ok(as_it_is(Some(offset)));
     }
-    let unsettled = || Settled {
+    let unsettled = || ResolvedZone {
         gap: (name == "SYSTEM").then_some(ZoneGap::Definition),
         ..as_it_is(Some(name.clone()))
     };
     let new_table = TableSchema::new(TableName::new("", ""), Vec::new(), 0);
-    let found = ZoneUse::of(&ddl.statement, ddl.session.reading(), table.unwrap_or(&new_table));
+    let found = ZoneUse::new(&ddl.statement, ddl.session.parse_mode(), table.unwrap_or(&new_table));
     let Some(found) = found.filter(|found| !found.converts_rows || name == "SYSTEM") else {
         return Ok(unsettled());
     };
@@ -114,7 +114,7 @@ async fn settled(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, 
     }
     let only = offsets.first().filter(|_| offsets.len() == 1);
     Ok(match only.and_then(|seconds| offset_text(*seconds)) {
-        Some(offset) => Settled {
+        Some(offset) => ResolvedZone {
             statement,
             gap: found.converts_rows.then_some(ZoneGap::Rows),
             ..as_it_is(Some(offset))
@@ -124,7 +124,7 @@ async fn settled(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, 
 }
 
 /// Returns the UTC offset of the session's time zone; `None` if the offset varies anywhere within the TIMESTAMP range.
-pub(crate) async fn steady_offset(session: &mut Session) -> Result<Option<String>, Error> {
+pub(crate) async fn fixed_offset(session: &mut Session) -> Result<Option<String>, Error> {
     // Sample the whole TIMESTAMP range in 30 × 30 steps. Second 0 is avoided, because MariaDB cannot convert it.
     let numbers = Vec::from_iter((0..30).map(|number| format!("SELECT {number} AS n"))).join(" UNION ALL ");
     let sql = format!(
@@ -140,7 +140,7 @@ pub(crate) async fn steady_offset(session: &mut Session) -> Result<Option<String
 
 /// Returns a time as seconds since the epoch, in the server's text form, and the UTC offset at that time; `None` if the text
 /// is not a valid time.
-async fn at(session: &mut Session, moment: &Moment) -> Result<Option<(String, i64)>, Error> {
+async fn at(session: &mut Session, moment: &TimeLiteral) -> Result<Option<(String, i64)>, Error> {
     let text = quote::text(&moment.text);
     let seconds = format!("UNIX_TIMESTAMP({text})");
     let sql = format!("SELECT CAST({seconds} AS CHAR), {}", offset_sql(&text, &seconds));

@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::TransactionId;
 use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
-use crate::mysql::source::binlog::event::{ByteCursor, Damaged};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::scope::HIDDEN_COLUMN;
 use crate::mysql::source::binlog::scope::{Scope, ScopeTable};
@@ -23,7 +23,7 @@ const STATEMENT_MAPS_MAX: usize = 16 * MAPS_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MapError {
     #[error(transparent)]
-    Damaged(#[from] Damaged),
+    Damaged(#[from] CorruptEvent),
     #[error("{object}: found {found}, expected {expected}")]
     Mismatch {
         object: String,
@@ -35,11 +35,11 @@ pub(crate) enum MapError {
 #[derive(Debug, Default)]
 pub(crate) struct TableMaps {
     /// The mapped tables by table ID. An entry's `table` is `None` if the table is out of scope.
-    known: HashMap<u64, Known>,
+    known: HashMap<u64, CachedMap>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedMap {
     /// The body of the table map event. A later event with the same ID and body is not checked again.
     body: Box<[u8]>,
     table: Option<Arc<ScopeTable>>,
@@ -63,7 +63,7 @@ impl TableMaps {
     pub(crate) fn ignore(&mut self, id: u64) {
         self.known.insert(
             id,
-            Known {
+            CachedMap {
                 body: Box::default(),
                 table: None,
             },
@@ -84,7 +84,7 @@ impl TableMaps {
 
     /// Processes the body of a `TABLE_MAP` event. `of` holds the GTID of the event's transaction, and whether that transaction
     /// may be a prepared XA transaction.
-    pub(crate) fn learn(&mut self, scope: &Scope, of: Option<(&Gtid, bool)>, body: &[u8]) -> Result<(), MapError> {
+    pub(crate) fn register(&mut self, scope: &Scope, of: Option<(&TransactionId, bool)>, body: &[u8]) -> Result<(), MapError> {
         let id = table_id(body)?;
         if self.known.get(&id).is_some_and(|known| *known.body == *body) {
             return Ok(());
@@ -107,7 +107,7 @@ impl TableMaps {
             let may_end_later = of.is_some_and(|(_, may_wait)| may_wait);
             let table = table.filter(|table| may_end_later && check(&table.schema, &map).is_ok());
             let body = Box::default();
-            self.known.insert(id, Known { body, table });
+            self.known.insert(id, CachedMap { body, table });
             return Ok(());
         }
         if let Some(table) = &table {
@@ -115,7 +115,7 @@ impl TableMaps {
         }
         self.known.insert(
             id,
-            Known {
+            CachedMap {
                 body: body.into(),
                 table,
             },
@@ -149,11 +149,11 @@ pub(crate) fn table_of(body: &[u8]) -> Option<TableName> {
 }
 
 /// Returns the table ID at the start of a rows event or a table map event.
-pub(crate) fn table_id(body: &[u8]) -> Result<u64, Damaged> {
+pub(crate) fn table_id(body: &[u8]) -> Result<u64, CorruptEvent> {
     ByteCursor::new(body)
         .uint(6)
         .map(|id| id as u64)
-        .ok_or(Damaged("event without a table id"))
+        .ok_or(CorruptEvent("event without a table id"))
 }
 
 /// Whether the body of a TABLE_MAP event names a table of the job. An unreadable event is assumed to be in scope.
@@ -182,8 +182,8 @@ impl<'a> TableMapEvent<'a> {
         Some(byte.is_some_and(|byte| byte & (0x80 >> (numeric_at % 8)) != 0))
     }
 
-    fn read(body: &'a [u8]) -> Result<Self, Damaged> {
-        Self::read_parts(body).ok_or(Damaged("table map event"))
+    fn read(body: &'a [u8]) -> Result<Self, CorruptEvent> {
+        Self::read_parts(body).ok_or(CorruptEvent("table map event"))
     }
 
     fn read_parts(body: &'a [u8]) -> Option<Self> {
@@ -258,7 +258,9 @@ fn check(table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
     let mut metadata = ByteCursor::new(map.metadata);
     let mut numeric_at = 0;
     for (column, kind) in table.columns.iter().zip(map.types) {
-        let meta = metadata.take(metadata_bytes(*kind)).ok_or(Damaged("table map metadata"))?;
+        let meta = metadata
+            .take(metadata_bytes(*kind))
+            .ok_or(CorruptEvent("table map metadata"))?;
         if !fits(&column.kind, *kind, meta) {
             return mismatch(
                 format!("{}.{}", table.name, column.name),
@@ -428,12 +430,12 @@ mod tests {
     };
 
     #[test]
-    fn a_full_cache_keeps_the_maps_of_the_current_statement() {
+    fn full_cache_keeps_the_maps_of_the_current_statement() {
         let (mut maps, scope) = (TableMaps::default(), scope(vec![INT]));
         for id in 0..=u16::try_from(MAPS_MAX).unwrap() {
             let mut body = map("u", &[1], &[], &[]);
             body[..2].copy_from_slice(&id.to_le_bytes());
-            maps.learn(&scope, None, &body).unwrap();
+            maps.register(&scope, None, &body).unwrap();
         }
         assert!(maps.table(0).is_some());
         maps.end_statement();
@@ -441,35 +443,35 @@ mod tests {
     }
 
     #[test]
-    fn a_table_in_scope_is_known_by_its_id_and_others_are_skipped() {
+    fn only_tables_in_scope_are_mapped() {
         let mut maps = TableMaps::default();
         let scope = scope(vec![INT, ColumnKind::VarChar { bytes_max: 400 }]);
         assert!(maps.table(7).is_none());
-        maps.learn(&scope, None, &map("t", &[3, 15], &[0x90, 1], &[])).unwrap();
+        maps.register(&scope, None, &map("t", &[3, 15], &[0x90, 1], &[])).unwrap();
         assert_eq!(maps.table(7).unwrap().unwrap().id, SchemaId(3));
-        maps.learn(&scope, None, &map("u", &[1], &[], &[])).unwrap();
+        maps.register(&scope, None, &map("u", &[1], &[], &[])).unwrap();
         assert!(maps.table(7).unwrap().is_none());
     }
 
     #[test]
-    fn a_column_that_changed_is_named() {
+    fn mismatch_names_changed_column() {
         let mut maps = TableMaps::default();
         let scope = scope(vec![INT, ColumnKind::Char { bytes_max: 1020 }]);
-        maps.learn(&scope, None, &map("t", &[3, 254], &[0xce, 0xfc], &[])).unwrap();
+        maps.register(&scope, None, &map("t", &[3, 254], &[0xce, 0xfc], &[])).unwrap();
         let error = maps
-            .learn(&scope, None, &map("t", &[3, 254], &[0xde, 0xfc], &[]))
+            .register(&scope, None, &map("t", &[3, 254], &[0xde, 0xfc], &[]))
             .unwrap_err();
         assert!(error.to_string().contains("s.t.c1"), "{error}");
         let error = maps
-            .learn(&scope, None, &map("t", &[3, 254], &[0xce, 0xfc], &[1, 1, 0x80]))
+            .register(&scope, None, &map("t", &[3, 254], &[0xce, 0xfc], &[1, 1, 0x80]))
             .unwrap_err();
         assert!(error.to_string().contains("UNSIGNED"), "{error}");
-        let error = maps.learn(&scope, None, &map("t", &[3], &[], &[])).unwrap_err();
+        let error = maps.register(&scope, None, &map("t", &[3], &[], &[])).unwrap_err();
         assert!(error.to_string().contains("expected 2 columns"), "{error}");
     }
 
     #[test]
-    fn every_kind_has_a_name_that_fits_it() {
+    fn every_column_kind_matches_its_binlog_type() {
         let labels = |count: usize| (0..count).map(|n| n.to_string()).collect::<Vec<_>>();
         let kinds = [1, 2, 3, 4, 8]
             .map(|bytes| ColumnKind::Int { bytes, unsigned: true })
@@ -505,15 +507,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_map_or_an_error(body in prop::collection::vec(any::<u8>(), 0..60), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        fn arbitrary_bytes_never_panic(body in prop::collection::vec(any::<u8>(), 0..60), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let scope = scope(vec![INT, ColumnKind::VarChar { bytes_max: 400 }]);
-            let _ = TableMaps::default().learn(&scope, None, &body);
+            let _ = TableMaps::default().register(&scope, None, &body);
             let mut real = map("t", &[3, 15], &[0x90, 1], &[1, 1, 0]);
             let at = at.index(real.len());
             real[at] = byte;
-            let _ = TableMaps::default().learn(&scope, None, &real);
+            let _ = TableMaps::default().register(&scope, None, &real);
             real.truncate(at);
-            let _ = TableMaps::default().learn(&scope, None, &real);
+            let _ = TableMaps::default().register(&scope, None, &real);
         }
     }
 }

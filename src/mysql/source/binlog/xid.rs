@@ -23,7 +23,7 @@ pub(crate) struct Xid {
 impl Xid {
     /// Builds an XID from a row of XA RECOVER. `data` holds both parts, and `global_bytes` is the length of the first. `None`
     /// if the lengths are inconsistent.
-    pub(crate) fn of_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
+    pub(crate) fn from_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
         let (global, branch) = data.split_at_checked(usize::try_from(global_bytes).ok()?)?;
         Some(Self {
             // Depending on its version, the server prints the 32-bit format ID as signed or unsigned.
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_servers_statements_name_their_xid_and_nothing_else_does() {
+    fn parses_xid_only_from_xa_statements() {
         let xid = Xid {
             format: 7,
             global: b"a'b".to_vec(),
@@ -129,7 +129,7 @@ mod tests {
             of("xa rollback X'612762',X'00ff',7"),
             Some(XaStatement::Rollback(xid.clone()))
         );
-        assert_eq!(Xid::of_recover(7, 3, b"a'b\x00\xff"), Some(xid));
+        assert_eq!(Xid::from_recover(7, 3, b"a'b\x00\xff"), Some(xid));
         for other in [
             "XA COMMIT X'61',X'',1 ONE PHASE",
             "XA COMMIT 'a'",
@@ -139,22 +139,22 @@ mod tests {
         ] {
             assert_eq!(of(other), None, "{other}");
         }
-        assert_eq!(Xid::of_recover(1, 4, b"abc"), None);
+        assert_eq!(Xid::from_recover(1, 4, b"abc"), None);
     }
 
     #[test]
-    fn a_format_above_31_bits_is_the_same_in_each_form() {
+    fn large_format_id_is_consistent() {
         let body = [&[0, 255, 255, 255, 255, 1, 0, 0, 0, 0, 0, 0, 0][..], b"f"].concat();
         let (is_one_phase, xid) = prepare_event(&body).unwrap();
         assert!(!is_one_phase);
         assert_eq!(Xid::parse(b"X'66',X'',4294967295").as_ref(), Some(&xid));
         assert_eq!(Xid::parse(b"X'66',X'',-1").as_ref(), Some(&xid));
-        assert_eq!(Xid::of_recover(4_294_967_295, 1, b"f").as_ref(), Some(&xid));
+        assert_eq!(Xid::from_recover(4_294_967_295, 1, b"f").as_ref(), Some(&xid));
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_statement_or_none(body in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(body in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = XaStatement::read(&body);
             let _ = XaStatement::read(&[b"XA COMMIT ", &body[..]].concat());
             let _ = prepare_event(&body);

@@ -1,6 +1,6 @@
 //! Reads ranges of tables on a connection of its own (docs/algorithms/copy.md steps 2, 4, 5, 6, 13).
 //!
-//! `mysql::stages::chunk_tasks` drives it one step at a time: the merger decides when a chunk is opened, and this module only
+//! `mysql::stages::chunk_tasks` drives it one step at a time: the interleaver decides when a chunk is opened, and this module only
 //! reads. Rows are returned as canonical bytes. A failed query always results in an error or a discarded chunk, and is never
 //! mistaken for the end of a table. It holds the rows of one chunk, bounded in bytes.
 
@@ -16,7 +16,7 @@ use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::ThreadLimit;
 use crate::core::row::change::{Key, Row};
-use crate::core::row::row_counter::{counted_column, next_number};
+use crate::core::row::row_counter::{counter_column, next_value};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
@@ -27,13 +27,13 @@ use crate::mysql::server_load::ServerLoad;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
 use crate::mysql::source::chunks::key_range;
-use crate::mysql::source::chunks::waiting_users::{self, WaitingUsers};
+use crate::mysql::source::chunks::waiting_users::{self, BlockingMonitor};
 use crate::mysql::source::session;
 use crate::mysql::storage_engine::other_than_innodb;
 
 /// Timeout for reading one range. It is an estimate for the worst case, which is the first chunk of a table with wide rows on
 /// slow disks.
-const READ_LIMIT: Duration = Duration::from_secs(600);
+const READ_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for `LOCK TABLES … READ`. All writers of the table queue behind it, so it is chosen to be too short for users to
 /// notice.
 const LOCK_WAIT: Duration = Duration::from_millis(300);
@@ -42,10 +42,10 @@ const LOCK_WAIT: Duration = Duration::from_millis(300);
 const LOCK_MS: u32 = 700;
 /// Maximum time for which DDL on a table may block the query that finds the last key of a chunk. After that, the source flow
 /// fails and is retried.
-const BOUND_PATIENCE: Duration = Duration::from_secs(60);
+const BOUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before retrying the query for a chunk's last key, after it was killed because other sessions were waiting for the table.
 /// The value is an estimate.
-const YIELD_PAUSE: Duration = Duration::from_millis(200);
+const YIELD_DELAY: Duration = Duration::from_millis(200);
 /// Time between two samples of the server's load, and the pause before each chunk while it is busy.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of consecutive reads that may lose their connection. If one more does, the source flow fails and is retried.
@@ -98,7 +98,7 @@ type EncodedRows = Result<Option<Vec<Row>>, CanonicalError>;
 pub struct ChunkReader {
     spec: DatabaseSpec,
     session: Session,
-    waiting_users: WaitingUsers,
+    blocking_monitor: BlockingMonitor,
     /// Number of connections lost during a read since the last successful read.
     lost: u32,
     /// When the server was last found not to be busy.
@@ -115,7 +115,7 @@ impl ChunkReader {
         Ok(Self {
             spec: spec.clone(),
             session: connect(spec).await?,
-            waiting_users: WaitingUsers::of(spec),
+            blocking_monitor: BlockingMonitor::new(spec),
             lost: 0,
             calm_at: Instant::now(),
         })
@@ -169,7 +169,7 @@ impl ChunkReader {
         mut rows: u64,
     ) -> Result<Option<Key>, Error> {
         let Some(key) = &table.key else { return Ok(None) };
-        let (deadline, flavor) = (Instant::now() + BOUND_PATIENCE, self.session.flavor());
+        let (deadline, flavor) = (Instant::now() + BOUND_TIMEOUT, self.session.flavor());
         let values = loop {
             let list = key
                 .columns
@@ -178,14 +178,14 @@ impl ChunkReader {
             let sql = format!(
                 "SELECT {} FROM {} WHERE {} ORDER BY {} LIMIT {}, 1",
                 list.collect::<Vec<_>>().join(", "),
-                indexed(table, key),
+                force_index(table, key),
                 key_range::condition(table, key, low, high)?,
                 key_range::columns(table, key).join(", "),
                 rows.saturating_sub(1)
             );
             let finding = async |conn: &mut Conn| conn.exec_first::<mysql_async::Row, _, _>(sql, ()).await;
             match self
-                .while_nobody_waits(&table.name, "the search for the end of a chunk", finding)
+                .run_yielding(&table.name, "the search for the end of a chunk", finding)
                 .await
             {
                 Ok(Some(row)) => break row.map(mysql_async::Row::unwrap),
@@ -194,12 +194,12 @@ impl ChunkReader {
                         address: self.session.address().to_owned(),
                         operation: "the search for the end of a chunk, which repeatedly yielded to other sessions using the \
                             table",
-                        limit: BOUND_PATIENCE,
+                        limit: BOUND_TIMEOUT,
                     });
                 }
                 Ok(None) => {
                     rows = (rows / 2).max(1);
-                    sleep(YIELD_PAUSE).await;
+                    sleep(YIELD_DELAY).await;
                 }
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
                 Err(error) => return Err(error),
@@ -220,7 +220,7 @@ impl ChunkReader {
     /// caller retries.
     pub async fn query(&mut self, table: &TableName, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
         let asking = async |conn: &mut Conn| conn.exec(sql, ()).await;
-        self.while_nobody_waits(table, "a comparison of rows", asking).await
+        self.run_yielding(table, "a comparison of rows", asking).await
     }
 
     /// Waits until every transaction in `executed` is visible to queries (step 4 of the copy algorithm).
@@ -257,7 +257,7 @@ impl ChunkReader {
             is_locked: false,
             took: began.elapsed(),
             next_number: match range.high {
-                None => self.next_number(table).await?,
+                None => self.next_auto_increment(table).await?,
                 Some(_) => None,
             },
         }))
@@ -266,13 +266,13 @@ impl ChunkReader {
     /// Returns the table's next AUTO_INCREMENT value. The value is read after the high mark, so it also covers rows that the
     /// stream merges into the chunk. Returns `None` if the table has no such column, or if the table is currently locked or being
     /// altered.
-    async fn next_number(&mut self, table: &TableSchema) -> Result<Option<u64>, Error> {
-        if counted_column(table).is_none() {
+    async fn next_auto_increment(&mut self, table: &TableSchema) -> Result<Option<u64>, Error> {
+        if counter_column(table).is_none() {
             return Ok(None);
         }
         let sql = format!("SHOW CREATE TABLE {}", quote::table(&table.name));
         match self.session.first::<(Vec<u8>, Vec<u8>)>(sql).await {
-            Ok(found) => Ok(found.and_then(|(_, definition)| next_number(&String::from_utf8_lossy(&definition)))),
+            Ok(found) => Ok(found.and_then(|(_, definition)| next_value(&String::from_utf8_lossy(&definition)))),
             Err(error) if error.is_connection_gone() => Err(error),
             Err(_) => Ok(None),
         }
@@ -318,7 +318,7 @@ impl ChunkReader {
             high_mark,
             is_locked,
             took: began.elapsed(),
-            next_number: self.next_number(table).await?,
+            next_number: self.next_auto_increment(table).await?,
         }))
     }
 
@@ -346,8 +346,8 @@ impl ChunkReader {
         };
         let (high_mark, is_locked) = match lock {
             Some(lock) => {
-                let marked = self.begin_view_beside(lock.connection_id()).await?;
-                waiting_users::end(&mut self.session, lock.connection_id()).await?;
+                let marked = self.begin_view_under_lock(lock.connection_id()).await?;
+                waiting_users::kill(&mut self.session, lock.connection_id()).await?;
                 self.end_view().await?;
                 marked
             }
@@ -358,7 +358,7 @@ impl ChunkReader {
             high_mark,
             is_locked,
             took: began.elapsed(),
-            next_number: self.next_number(table).await?,
+            next_number: self.next_auto_increment(table).await?,
         }))
     }
 
@@ -368,7 +368,7 @@ impl ChunkReader {
     async fn await_logged_inserts(&mut self, table: &TableSchema) -> Result<(), Error> {
         let sql = format!("LOCK TABLES {} READ; UNLOCK TABLES", quote::table(&table.name));
         match self.session.execute(sql).await {
-            Err(error) if error.is_lock_conflict() || error.is_missing_right() => Ok(()),
+            Err(error) if error.is_lock_conflict() || error.is_missing_privilege() => Ok(()),
             outcome => outcome.map(drop),
         }
     }
@@ -390,7 +390,7 @@ impl ChunkReader {
     ) -> Result<Selected, Error> {
         let rest = format!(
             "FROM {} WHERE {} AND {} ORDER BY {}",
-            indexed(table, key),
+            force_index(table, key),
             key_range::condition(table, key, range.low.as_ref(), range.high.as_ref())?,
             filter_sql(table)?,
             key_range::columns(table, key).join(", ")
@@ -414,7 +414,7 @@ impl ChunkReader {
     /// Runs a query whose columns are those of `canonical::select_list`.
     pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
         let reading = async |conn: &mut Conn| encoded_rows(conn, table, sql, bytes_max).await;
-        match self.while_nobody_waits(&table.name, "a chunk", reading).await {
+        match self.run_yielding(&table.name, "a chunk", reading).await {
             Ok(Some(Ok(Some(rows)))) => Ok(Selected::Rows(rows)),
             Ok(Some(Ok(None))) => {
                 // The rest of the result is still on its way: dropping the connection is cheaper than reading it.
@@ -433,7 +433,7 @@ impl ChunkReader {
 
     /// Runs a statement that may hold the table for a long time. Returns `None` if it was killed because other sessions waited
     /// for the table, or if the server closed the connection because this peer was too slow. In both cases the reader reconnects.
-    async fn while_nobody_waits<T>(
+    async fn run_yielding<T>(
         &mut self,
         table: &TableName,
         operation: &'static str,
@@ -442,10 +442,10 @@ impl ChunkReader {
         let connection = self.session.connection_id();
         let outcome = tokio::select! {
             biased;
-            outcome = self.session.within(READ_LIMIT, operation, work) => outcome.map(Some),
-            ended = self.waiting_users.end_read(table, connection) => ended.map(|()| None),
+            outcome = self.session.with_timeout(READ_TIMEOUT, operation, work) => outcome.map(Some),
+            ended = self.blocking_monitor.kill_when_blocking(table, connection) => ended.map(|()| None),
         };
-        let has_ended = self.waiting_users.take_has_ended_read();
+        let has_ended = self.blocking_monitor.take_killed();
         match outcome {
             // Reconnect even though the read finished, because the KILL may still arrive on the old connection.
             Ok(done) if has_ended => self.reconnect().await.map(|()| done),
@@ -485,8 +485,8 @@ impl ChunkReader {
         let Some(lock) = self.lock_out_writers(table).await? else {
             return Ok(None);
         };
-        let (high_mark, is_locked) = self.begin_view_beside(lock.connection_id()).await?;
-        waiting_users::end(&mut self.session, lock.connection_id()).await?;
+        let (high_mark, is_locked) = self.begin_view_under_lock(lock.connection_id()).await?;
+        waiting_users::kill(&mut self.session, lock.connection_id()).await?;
         if is_locked {
             return Ok(Some(high_mark));
         }
@@ -508,11 +508,11 @@ impl ChunkReader {
             quote::table(&table.name)
         );
         match lock
-            .within(LOCK_WAIT, "LOCK TABLES", async |conn| conn.query_iter(sql).await.map(drop))
+            .with_timeout(LOCK_WAIT, "LOCK TABLES", async |conn| conn.query_iter(sql).await.map(drop))
             .await
         {
             Ok(()) => Ok(Some(lock)),
-            Err(Error::TimedOut { .. }) => waiting_users::end(&mut self.session, connection).await.map(|()| None),
+            Err(Error::TimedOut { .. }) => waiting_users::kill(&mut self.session, connection).await.map(|()| None),
             Err(error) if error.is_lock_conflict() => Ok(None),
             Err(error) => Err(error),
         }
@@ -521,7 +521,7 @@ impl ChunkReader {
     /// Opens a consistent snapshot, then reads the current binlog position. Returns that position, and whether the locking
     /// session was still sleeping afterwards. All statements are sent in one packet, so that writers are locked out for one round
     /// trip instead of three.
-    async fn begin_view_beside(&mut self, sleeping: u32) -> Result<(BinlogPosition, bool), Error> {
+    async fn begin_view_under_lock(&mut self, sleeping: u32) -> Result<(BinlogPosition, bool), Error> {
         let sql = format!(
             "{BEGIN_VIEW}; {}; SELECT COUNT(*) FROM information_schema.processlist WHERE id = {sleeping} AND state = 'User sleep'",
             self.session.flavor().binlog_status()
@@ -536,9 +536,9 @@ impl ChunkReader {
         let limit = self.session.call_limit();
         let (mut end, sleeping) = self
             .session
-            .within(limit, "opening a snapshot of a locked table", asking)
+            .with_timeout(limit, "opening a snapshot of a locked table", asking)
             .await?;
-        Ok((positions::place_of(&self.session, end.pop())?, sleeping == [1]))
+        Ok((positions::parse_status(&self.session, end.pop())?, sleeping == [1]))
     }
 }
 
@@ -576,7 +576,7 @@ async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
 
 /// Returns the table name with `FORCE INDEX` on its key, because another index could return values that compare as equal in a
 /// different order.
-pub(crate) fn indexed(table: &TableSchema, key: &RowKey) -> String {
+pub(crate) fn force_index(table: &TableSchema, key: &RowKey) -> String {
     format!(
         "{} FORCE INDEX ({})",
         quote::table(&table.name),
@@ -590,6 +590,6 @@ pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
         return Ok("TRUE".into());
     };
-    let filter = RowFilter::of(filter, table).map_err(|reason| Error::bad_row(&table.name, reason))?;
+    let filter = RowFilter::new(filter, table).map_err(|reason| Error::bad_row(&table.name, reason))?;
     Ok(filter.sql())
 }

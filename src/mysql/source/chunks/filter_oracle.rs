@@ -28,7 +28,7 @@ const ANSWERS_MAX: usize = 20_000;
 pub type Constants = Vec<Option<Vec<u8>>>;
 
 #[derive(Debug)]
-pub struct FilterQuestion<'a> {
+pub struct FilterQuery<'a> {
     pub table: SchemaId,
     pub filter: &'a RowFilter,
     pub constants: Constants,
@@ -52,16 +52,16 @@ impl FilterOracle {
     }
 
     /// Returns the cached result, if there is one.
-    pub fn answer(&self, table: SchemaId, constants: Constants) -> Option<bool> {
+    pub fn cached(&self, table: SchemaId, constants: Constants) -> Option<bool> {
         self.answers.get(&(table, constants)).copied()
     }
 
-    /// Evaluates the filter for the rows whose result is not cached yet. Afterwards, `answer` returns a result for each of
+    /// Evaluates the filter for the rows whose result is not cached yet. Afterwards, `cached` returns a result for each of
     /// `questions`.
     ///
     /// # Errors
     /// The server is unreachable, or the filter's arithmetic overflows on these values.
-    pub async fn ask(&mut self, mut questions: Vec<FilterQuestion<'_>>) -> Result<(), Error> {
+    pub async fn evaluate(&mut self, mut questions: Vec<FilterQuery<'_>>) -> Result<(), Error> {
         if self.answers.len() + questions.len() > ANSWERS_MAX {
             self.answers.clear();
         }
@@ -94,7 +94,7 @@ impl FilterOracle {
 
 /// Returns `SELECT row FROM (constants) WHERE filter`. A final row of NULLs ensures that the derived table is always a union,
 /// which the server materializes. The constants then behave like columns, including their collation coercibility.
-fn statement(filter: &RowFilter, batch: &[FilterQuestion<'_>]) -> Result<String, Error> {
+fn statement(filter: &RowFilter, batch: &[FilterQuery<'_>]) -> Result<String, Error> {
     let mut sql = String::from("SELECT `peer row` FROM (");
     for (at, question) in batch.iter().enumerate() {
         let _ = write!(sql, "SELECT {at} AS `peer row`");

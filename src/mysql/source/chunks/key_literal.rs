@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_moments_are_exact() {
+    fn numbers_and_temporals_are_exact() {
         assert_eq!(
             of(
                 ColumnKind::Int {

@@ -1,12 +1,12 @@
 //! Orders keys by asking the source server (docs/algorithms/copy.md), so that no collation has to be reimplemented.
 //!
-//! Before it routes changes, `mysql::stages::merger` passes in the comparisons that `core::copy::copy_state` needs; the results
-//! form a `BorderOrder`. This applies only to tables that are being copied, and never to keys that can be ordered locally. The
+//! Before it routes changes, `mysql::stages::interleaver` passes in the comparisons that `core::copy::copy_state` needs; the results
+//! form a `BoundaryOrder`. This applies only to tables that are being copied, and never to keys that can be ordered locally. The
 //! cache is bounded by count and cleared as a whole.
 
 use std::collections::HashMap;
 
-use crate::core::copy::copy_state::{BorderOrder, KeyComparison};
+use crate::core::copy::copy_state::{BoundaryOrder, KeyComparison};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
@@ -28,14 +28,14 @@ const ANSWERS_MAX: usize = 100_000;
 
 /// Cached key comparisons from one server for one job's tables.
 #[derive(Debug, Default)]
-pub(crate) struct KeyAnswers {
+pub(crate) struct KeyOrderCache {
     by_table: HashMap<TableName, HashMap<(Key, Key), bool>>,
     count: usize,
     /// Whether the server has a UUID type. If so, a 16-byte key may be a UUID, which sorts by its timestamp instead of its bytes.
     has_uuid_type: bool,
 }
 
-impl KeyAnswers {
+impl KeyOrderCache {
     fn order_of(&self, table: &TableSchema) -> KeyOrder {
         let may_be_uuid = |at: &usize| self.has_uuid_type && table.columns[*at].kind == ColumnKind::Binary { bytes: 16 };
         match table.key.iter().any(|key| key.columns.iter().any(may_be_uuid)) {
@@ -44,15 +44,15 @@ impl KeyAnswers {
         }
     }
 
-    fn get(&self, table: &TableName, key: &Key, border: &Key) -> Option<bool> {
+    fn get(&self, table: &TableName, key: &Key, boundary: &Key) -> Option<bool> {
         // The tuple must be owned to be looked up; keys are short.
-        self.by_table.get(table)?.get(&(key.clone(), border.clone())).copied()
+        self.by_table.get(table)?.get(&(key.clone(), boundary.clone())).copied()
     }
 
     fn put(&mut self, table: &TableName, question: &KeyComparison, answer: bool) {
         let answers = self.by_table.entry(table.clone()).or_default();
         if answers
-            .insert((question.key.clone(), question.border.clone()), answer)
+            .insert((question.key.clone(), question.boundary.clone()), answer)
             .is_none()
         {
             self.count += 1;
@@ -60,13 +60,13 @@ impl KeyAnswers {
     }
 }
 
-impl BorderOrder for KeyAnswers {
-    fn is_at_most(&self, table: &TableSchema, key: &Key, border: &Key) -> bool {
+impl BoundaryOrder for KeyOrderCache {
+    fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool {
         match self.order_of(table) {
-            KeyOrder::Rust => compare(table, key, border).is_le(),
+            KeyOrder::Rust => compare(table, key, boundary).is_le(),
             KeyOrder::Server => self
-                .get(&table.name, key, border)
-                .expect("the merger asks every question of a change before it is placed"),
+                .get(&table.name, key, boundary)
+                .expect("the interleaver compares the keys of a change before routing it"),
         }
     }
 }
@@ -76,7 +76,7 @@ impl BorderOrder for KeyAnswers {
 pub(crate) struct KeyOracle {
     spec: DatabaseSpec,
     session: Option<Session>,
-    answers: KeyAnswers,
+    answers: KeyOrderCache,
     /// The data type and collation of each column on the source, by table. They are read separately, because a definition
     /// computed by a MySQL target does not preserve them.
     source_types: HashMap<TableName, SourceTypes>,
@@ -89,7 +89,7 @@ impl KeyOracle {
         Self {
             spec,
             session: None,
-            answers: KeyAnswers::default(),
+            answers: KeyOrderCache::default(),
             source_types: HashMap::new(),
         }
     }
@@ -98,8 +98,8 @@ impl KeyOracle {
         self.answers.has_uuid_type = flavor.has_uuid_type();
     }
 
-    /// Returns the cached key order, which covers all comparisons passed to the last call of `ask`.
-    pub(crate) fn answers(&self) -> &KeyAnswers {
+    /// Returns the cached key order, which covers all comparisons passed to the last call of `compare`.
+    pub(crate) fn answers(&self) -> &KeyOrderCache {
         &self.answers
     }
 
@@ -113,7 +113,7 @@ impl KeyOracle {
     ///
     /// # Errors
     /// The server cannot be reached, or a key does not match its table's definition.
-    pub(crate) async fn ask<'a>(
+    pub(crate) async fn compare<'a>(
         &mut self,
         questions: &[KeyComparison],
         table_of: impl Fn(&KeyComparison) -> &'a TableSchema,
@@ -124,17 +124,17 @@ impl KeyOracle {
         let mut open: Vec<(&'a TableSchema, &KeyComparison)> = Vec::new();
         for question in questions {
             let table = table_of(question);
-            if self.answers.get(&table.name, &question.key, &question.border).is_none() {
+            if self.answers.get(&table.name, &question.key, &question.boundary).is_none() {
                 open.push((table, question));
             }
         }
         for batch in open.chunks(QUESTIONS_PER_QUERY) {
-            self.ask_batch(batch).await?;
+            self.compare_batch(batch).await?;
         }
         Ok(())
     }
 
-    async fn ask_batch(&mut self, batch: &[(&TableSchema, &KeyComparison)]) -> Result<(), Error> {
+    async fn compare_batch(&mut self, batch: &[(&TableSchema, &KeyComparison)]) -> Result<(), Error> {
         for (table, _) in batch {
             if self.answers.has_uuid_type && !self.source_types.contains_key(&table.name) {
                 let types = source_types(self.session().await?, &table.name).await?;
@@ -210,7 +210,7 @@ fn comparison(table: &TableSchema, question: &KeyComparison, types: Option<&Sour
             literals(table, key, values)?.into_iter().zip(&key.columns).map(typed),
         ))
     };
-    let (left, right) = (constants(&question.key)?, constants(&question.border)?);
+    let (left, right) = (constants(&question.key)?, constants(&question.boundary)?);
     Ok(if left.len() == 1 {
         format!("{} <= {}", left[0], right[0])
     } else {

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_composite_border_is_expanded_column_by_column() {
+    fn composite_boundary_expands_per_column() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(bound(&names(&["`a`"]), &names(&["1"]), "<", "<="), "`a` <= 1");
         assert_eq!(

@@ -19,24 +19,24 @@ use crate::mysql::source::session;
 
 /// Interval between probes, and delay before the first probe. Most chunks are read within this time, so they need no probe. Other
 /// sessions are blocked for at most this interval plus twice `PROBE_MS`.
-const PROBE_EVERY: Duration = Duration::from_millis(200);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for a probe, which reads no rows. It is far above a round trip, so that a loaded server is not mistaken for a
 /// blocked table (guess).
 const PROBE_MS: u32 = 150;
 /// Detects sessions that wait for a table, using a second connection that is opened on the first slow read.
 #[derive(Debug)]
-pub(crate) struct WaitingUsers {
+pub(crate) struct BlockingMonitor {
     spec: DatabaseSpec,
     session: Option<Session>,
-    has_ended_read: bool,
+    was_killed: bool,
 }
 
-impl WaitingUsers {
-    pub(crate) fn of(spec: &DatabaseSpec) -> Self {
+impl BlockingMonitor {
+    pub(crate) fn new(spec: &DatabaseSpec) -> Self {
         Self {
             spec: spec.clone(),
             session: None,
-            has_ended_read: false,
+            was_killed: false,
         }
     }
 
@@ -44,9 +44,9 @@ impl WaitingUsers {
     ///
     /// # Errors
     /// A second connection cannot be opened, so waiting sessions cannot be detected.
-    pub(crate) async fn end_read(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
+    pub(crate) async fn kill_when_blocking(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
         loop {
-            sleep(PROBE_EVERY).await;
+            sleep(PROBE_INTERVAL).await;
             // Take the session out of `self` during the probe. If the probe is cancelled midway, the connection is unusable and
             // must be dropped with it.
             let mut session = match self.session.take() {
@@ -57,16 +57,16 @@ impl WaitingUsers {
                 self.session = Some(session);
                 continue;
             }
-            self.has_ended_read = true;
-            end(&mut session, reading).await?;
+            self.was_killed = true;
+            kill(&mut session, reading).await?;
             self.session = Some(session);
             return Ok(());
         }
     }
 
     /// Whether the connection of the last read was killed or is about to be, even if the read finished first.
-    pub(crate) fn take_has_ended_read(&mut self) -> bool {
-        std::mem::take(&mut self.has_ended_read)
+    pub(crate) fn take_killed(&mut self) -> bool {
+        std::mem::take(&mut self.was_killed)
     }
 }
 
@@ -90,7 +90,7 @@ async fn is_free(session: &mut Session, table: &TableName) -> Result<bool, Error
 ///
 /// # Errors
 /// The connection that sends the KILL failed.
-pub(crate) async fn end(session: &mut Session, connection: u32) -> Result<(), Error> {
+pub(crate) async fn kill(session: &mut Session, connection: u32) -> Result<(), Error> {
     match session.execute(format!("KILL {connection}")).await {
         Err(error) if error.is_connection_gone() => Err(error),
         Ok(_) | Err(_) => Ok(()),

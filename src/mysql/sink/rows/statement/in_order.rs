@@ -19,16 +19,16 @@ use crate::mysql::quote;
 use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::literal;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, TableSql};
-use crate::mysql::sink::rows::statement_template::ignoring;
+use crate::mysql::sink::rows::statement_template::with_ignore;
 
 impl TableSql {
     /// Appends the statements for one change.
     pub(crate) fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         match change {
             Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
-            Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.this_row(before, check)?)?),
+            Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.row_condition(before, check)?)?),
             Change::Update { before, after, .. } if self.may_look_unchanged(before, after)? => {
-                statements.push(self.delete_one(before, &self.this_row(before, check)?)?);
+                statements.push(self.delete_one(before, &self.row_condition(before, check)?)?);
                 statements.push(self.insert_one(after)?);
             }
             Change::Update { before, after, .. } => {
@@ -51,7 +51,7 @@ impl TableSql {
         check: RowCheck,
         statements: &mut Vec<CheckedStatement>,
     ) -> Result<(), Error> {
-        let row = self.this_image(before, check)?;
+        let row = self.image_condition(before, check)?;
         let Some(after) = after else {
             statements.push(self.delete_one(&before.row, &row)?);
             return Ok(());
@@ -59,7 +59,7 @@ impl TableSql {
         let set = self.known_assignments(after)?;
         if !set.is_empty() {
             let mut update = self.update_one(&before.row, &row, &set, self.has_empty_enum(&after.row)?)?;
-            if after.has_more(&self.table.layout) {
+            if after.has_extra_columns(&self.table.layout) {
                 update.expected = ANY_COUNT;
             }
             statements.push(update);
@@ -109,7 +109,7 @@ impl TableSql {
 
     /// Sets every column of one row.
     pub(crate) fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
-        let (set, row) = (self.assignments(after)?, self.this_row(before, check)?);
+        let (set, row) = (self.assignments(after)?, self.row_condition(before, check)?);
         self.update_one(before, &row, &set, self.has_empty_enum(after)?)
     }
 
@@ -120,34 +120,34 @@ impl TableSql {
             return Ok(None);
         };
         let condition = match change.plain() {
-            Change::Partial { before, .. } => self.this_image(before, RowCheck::Image)?,
-            _ => self.this_row(before, RowCheck::Image)?,
+            Change::Partial { before, .. } => self.image_condition(before, RowCheck::Image)?,
+            _ => self.row_condition(before, RowCheck::Image)?,
         };
         Ok(Some(self.require(&[condition], "lock")))
     }
 
     fn insert_one(&self, after: &Row) -> Result<CheckedStatement, Error> {
-        let head = ignoring(&self.insert.head, self.has_empty_enum(after)?);
-        self.one(format!("{head}{}", self.tuple(after, &self.written)?), "insert", after)
+        let head = with_ignore(&self.insert.head, self.has_empty_enum(after)?);
+        self.single_row(format!("{head}{}", self.tuple(after, &self.written)?), "insert", after)
     }
 
     fn delete_one(&self, before: &Row, condition: &str) -> Result<CheckedStatement, Error> {
         let sql = format!("DELETE FROM {} WHERE {condition} LIMIT 1", self.name);
-        self.one(sql, "delete", before)
+        self.single_row(sql, "delete", before)
     }
 
     /// Deletes one of the rows that match this image exactly.
     pub(crate) fn delete_exactly(&self, before: &Row) -> Result<CheckedStatement, Error> {
-        self.delete_one(before, &self.exactly(before)?)
+        self.delete_one(before, &self.exact_condition(before)?)
     }
 
     fn update_one(&self, before: &Row, condition: &str, set: &str, is_ignored: bool) -> Result<CheckedStatement, Error> {
-        let verb = ignoring("UPDATE", is_ignored);
+        let verb = with_ignore("UPDATE", is_ignored);
         let sql = format!("{verb} {} SET {set} WHERE {condition} LIMIT 1", self.name);
-        self.one(sql, "update", before)
+        self.single_row(sql, "update", before)
     }
 
-    fn one(&self, sql: String, operation: &'static str, row: &Row) -> Result<CheckedStatement, Error> {
+    fn single_row(&self, sql: String, operation: &'static str, row: &Row) -> Result<CheckedStatement, Error> {
         Ok(CheckedStatement {
             sql,
             expected: 1,
@@ -158,18 +158,18 @@ impl TableSql {
     }
 
     /// The condition that finds a row.
-    fn this_row(&self, row: &Row, check: RowCheck) -> Result<String, Error> {
+    fn row_condition(&self, row: &Row, check: RowCheck) -> Result<String, Error> {
         match (self.table.schema.key.is_some(), check) {
             (true, RowCheck::Key) => self.key_condition(row),
-            (true, RowCheck::Image) => Ok(format!("{} AND {}", self.key_condition(row)?, self.exactly(row)?)),
-            (false, _) => self.exactly(row),
+            (true, RowCheck::Image) => Ok(format!("{} AND {}", self.key_condition(row)?, self.exact_condition(row)?)),
+            (false, _) => self.exact_condition(row),
         }
     }
 
     /// Returns the condition that finds a row by its known columns.
-    pub(in crate::mysql::sink) fn this_image(&self, image: &PartialRow, check: RowCheck) -> Result<String, Error> {
+    pub(in crate::mysql::sink) fn image_condition(&self, image: &PartialRow, check: RowCheck) -> Result<String, Error> {
         if self.table.schema.key.is_none() || check == RowCheck::Key {
-            return self.this_row(&image.row, check);
+            return self.row_condition(&image.row, check);
         }
         let mut condition = self.key_condition(&image.row)?;
         let known: Vec<usize> = self.written.iter().copied().filter(|at| image.has(*at)).collect();
@@ -177,7 +177,7 @@ impl TableSql {
             sql.push_str(" AND ");
             self.push_exact_match(sql, at, raw)
         };
-        self.each(&image.row, &known, "", &mut condition, push)?;
+        self.write_columns(&image.row, &known, "", &mut condition, push)?;
         Ok(condition)
     }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_found_by_its_key_and_only_known_columns_are_set() {
+    fn partial_update_sets_only_known_columns() {
         let deleted = sql([Some(&[9]), None, None], 0, None);
         assert_eq!(deleted, ["DELETE FROM `s`.`t` WHERE (`c0` = 9) LIMIT 1"]);
         let moved = sql([Some(&[9]), None, None], 0b001, Some([Some(&[8]), None, None]));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_a_document_are_applied_in_their_order() {
+    fn json_diffs_apply_in_order() {
         let list = [
             &[JSON_CHANGES][..],
             &[2, 3],
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_cascades_from_one_statement_with_foreign_keys_in_force() {
+    fn cascade_runs_with_foreign_key_checks() {
         let layout = RowLayout::new(&table());
         let row = |key: u8| layout.build(&[Some(&[key]), Some(&[4, 0]), None]).unwrap();
         let moved = Change::Cascade(Box::new(Change::Update {
