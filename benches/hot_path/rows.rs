@@ -2,10 +2,10 @@
 
 use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::gtid_set::{SourceId, TransactionId};
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::BinlogPosition;
+use peer::core::stream::transaction_set::{SourceId, TransactionId};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 
 /// Changes in each transaction.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use peer::core::link::congestion::Congestion;
 
-use crate::bed::{await_catch_up, compare, create_tables, run as run_statement, unlogged_session};
+use crate::harness::{await_catch_up, compare, create_tables, run as run_statement, unlogged_session};
 use crate::measure::median;
 use crate::peers::{Build, Jobs, binaries};
 use crate::support::long_line::Line;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use crate::Options;
-use crate::bed::{compare, create_tables, pid, run as run_statement, shell, unlogged_session};
+use crate::harness::{compare, create_tables, pid, run as run_statement, shell, unlogged_session};
 use crate::measure::{Meter, Run};
 use crate::peers::{Build, rotated};
 use crate::report::Report;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 
 use crate::Options;
-use crate::bed::{self, create_tables, unlogged_session};
+use crate::harness::{self, create_tables, unlogged_session};
 use crate::native::Replica;
 use crate::peers::{Build, Jobs, rotated};
 use crate::report::Report;
@@ -37,7 +37,7 @@ pub async fn run_rate(rate: u64, seconds: u64) -> Latency {
         for at in 0..count {
             let due = start + Duration::from_micros(1_000_000 * at / rate);
             tokio::time::sleep_until(due.into()).await;
-            bed::run(&mut conn, "INSERT INTO bench.t (v) VALUES (1)").await;
+            harness::run(&mut conn, "INSERT INTO bench.t (v) VALUES (1)").await;
             acknowledged.push((conn.last_insert_id().expect("a number"), Instant::now()));
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -121,6 +121,6 @@ async fn prepare() {
     }];
     for server in [servers().source, servers().target] {
         create_tables(server, "bench", tables).await;
-        bed::run(&mut unlogged_session(server).await, "RESET BINARY LOGS AND GTIDS").await;
+        harness::run(&mut unlogged_session(server).await, "RESET BINARY LOGS AND GTIDS").await;
     }
 }

@@ -9,11 +9,11 @@
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-mod bed;
+mod bandwidth;
 mod chart;
 mod copy;
+mod harness;
 mod latency;
-mod line;
 mod link;
 mod many_tables;
 mod measure;
@@ -119,15 +119,15 @@ impl Options {
 async fn main() {
     let options = Options::read();
     link::run(options.scaled(10), |name| options.wants(name)).await;
-    bed::set_durability(support::servers::servers().target, !options.is_relaxed).await;
+    harness::set_durability(support::servers::servers().target, !options.is_relaxed).await;
     if options.only.is_empty() || options.only.iter().any(|only| only.starts_with("line")) {
-        line::run(&options).await;
+        bandwidth::run(&options).await;
     }
     let mut report = Report::default();
     let builds = peers::builds(&options);
     for workload in workload::all(&options) {
         if options.wants(workload.name) {
-            bed::run_workload(&workload, &options, &builds, &mut report).await;
+            harness::run_workload(&workload, &options, &builds, &mut report).await;
             options.save(&report);
         }
     }

@@ -1,6 +1,6 @@
 //! MySQL's own replica on the target, with its defaults but for the number of workers.
 
-use crate::bed::run;
+use crate::harness::run;
 use crate::support::servers::servers;
 
 /// A replica that is set up and stopped.

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::Options;
-use crate::bed::run;
+use crate::harness::run;
 use crate::report::{BASELINE, UNDER_TEST};
 use crate::support::guard;
 use crate::support::long_line::{Bottleneck, Line, LongLine};

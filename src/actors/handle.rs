@@ -26,7 +26,7 @@ use crate::actors::verify::runs::Verifications;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
-use crate::core::health::judgement::HealthContext;
+use crate::core::health::evaluation::HealthContext;
 use crate::core::ids::{JobInstanceId, NodeId};
 use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Departure;

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::{check, health, privileged, remote_server, table_plan, target_state};
-use crate::actors::tasks::better_placed::can_serve;
+use crate::actors::tasks::find_better_peer::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::check::guard_context::GuardContext;
 use crate::core::disposition::Disposition;

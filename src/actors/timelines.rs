@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
-use crate::core::health::judgement::{HealthContext, JobHealth, evaluate, sample};
+use crate::core::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::JobId;
 use crate::core::job::record::JobRecord;

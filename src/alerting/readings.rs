@@ -13,7 +13,7 @@ use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
 use crate::core::cutover::state::{Cutover, SourceBreach};
 use crate::core::error_code::ErrorCode;
-use crate::core::health::judgement::{ComparisonState, JobHealth, JobSituation};
+use crate::core::health::evaluation::{ComparisonState, JobHealth, JobSituation};
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::NodeId;
 use crate::core::job::record::JobRecord;
@@ -177,7 +177,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::core::health::judgement_tests::Fixture;
+    use crate::core::health::evaluation_tests::Fixture;
     use crate::core::ids::Incarnation;
     use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;

@@ -4,7 +4,7 @@ use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
 use crate::commands::{Command, CommandAnswer, CommandRunner};
 use crate::core::access::caller::Caller;
-use crate::core::health::judgement::Attention;
+use crate::core::health::evaluation::Attention;
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::telemetry::metrics::{

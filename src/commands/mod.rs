@@ -17,11 +17,11 @@ pub mod job;
 pub mod job_change;
 mod job_import;
 pub(crate) mod known_databases;
-pub(crate) mod moment;
 pub mod placement;
 pub mod syntax;
 pub mod target;
 pub(crate) mod text;
+pub(crate) mod time_format;
 
 use std::fmt::Display;
 use std::pin::Pin;

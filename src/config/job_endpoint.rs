@@ -9,8 +9,8 @@ use crate::config::fault_list::FaultList;
 use crate::config::secrets;
 use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint, TlsMode};
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::wall_time;
 
 /// Keys that both kinds of endpoint share.

@@ -11,10 +11,10 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::settings::AlertSettings;
 use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverProceed, SourceBreach};
-use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::{Dot, JobRecord};
 use crate::core::job::register::Register;
+use crate::core::job::resolve_request::ResolveRequest;
 
 /// Lower bound of the counter limit, for machines whose clock is not set. As microseconds since 1970, it is a time in 2005.
 const LIMIT_MIN: u64 = 1 << 50;

@@ -275,7 +275,7 @@ impl FlowError {
 
     fn is_local_secret_error(&self) -> bool {
         match self {
-            Self::FirstStart(error) => error.is_about_own_secret(),
+            Self::FirstStart(error) => error.is_local_secret_error(),
             Self::Database(failure) => matches!(
                 failure.code,
                 ErrorCode::SecretMissing

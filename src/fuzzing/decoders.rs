@@ -8,7 +8,7 @@ use crate::core::json::tree::{JsonTree, normal_form};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::source::binlog::fuzz_entry::changes_in;
 use crate::wire::batch::decode_batch;

@@ -22,7 +22,7 @@ use crate::core::member::Member;
 use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers, Profile};
 use crate::gossip::lateness::{self, LateTicks};
-use crate::gossip::library::{GossipRunner, Published};
+use crate::gossip::runner::{GossipRunner, Published};
 use crate::gossip::seeds;
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::PeerFacts;

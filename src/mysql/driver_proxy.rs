@@ -17,11 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::mysql::answer_guard::{ResponseBudget, ResponseGuard};
 use crate::mysql::credentials::Credentials;
 use crate::mysql::error::Error;
 use crate::mysql::login::{ClientOptions, Identity, PendingLogin};
 use crate::mysql::packet_socket::{PacketSocket, Socket};
+use crate::mysql::response_guard::{ResponseBudget, ResponseGuard};
 
 /// Buffer size for each direction of each connection.
 const PASS_BYTES: usize = 64 << 10;

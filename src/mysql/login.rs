@@ -1,6 +1,6 @@
 //! The only implementation of logging in to a MySQL server: TCP, TLS as the job configures it, and authentication.
 //!
-//! The binlog dump uses the connection directly; `driver_login` hands it to the driver. `caching_sha2_password` and
+//! The binlog dump uses the connection directly; `driver_proxy` hands it to the driver. `caching_sha2_password` and
 //! `mysql_native_password` normally authenticate without revealing the password. However, `caching_sha2_password` asks for the
 //! actual password when the account is not in the server's cache, for example after a restart. The password is sent only to a
 //! server whose identity is verified, so an impostor cannot learn it.

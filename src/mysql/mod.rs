@@ -1,11 +1,10 @@
 //! Everything that talks to a database.
 
 mod address_check;
-mod answer_guard;
 pub mod canonical;
 pub(crate) mod credentials;
 pub(crate) mod cutover;
-mod driver_login;
+mod driver_proxy;
 pub(crate) mod election_table;
 pub mod error;
 pub(crate) mod error_fix;
@@ -19,6 +18,7 @@ mod packet_socket;
 pub mod preflight;
 pub(crate) mod program_copy;
 pub(crate) mod quote;
+mod response_guard;
 pub mod schema;
 pub(crate) mod server_load;
 mod server_message;

@@ -1,6 +1,6 @@
 //! Sends and receives the short MySQL protocol packets that a login and a few commands need.
 //!
-//! Used by `login` for the handshake, by the binlog dump for its commands, and by `driver_login` to talk to the driver. It is
+//! Used by `login` for the handshake, by the binlog dump for its commands, and by `driver_proxy` to talk to the driver. It is
 //! never used for rows.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Blocks server responses that would make the driver abort the process or exhaust its memory.
 //!
 //! The driver reserves memory for as many columns as a result set announces, and keeps all their definitions before it validates
-//! any of them. `driver_login` passes every byte from the server through this guard.
+//! any of them. `driver_proxy` passes every byte from the server through this guard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

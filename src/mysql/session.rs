@@ -25,7 +25,7 @@ use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::uuid_of;
 use crate::core::stream::origin::Origin;
 use crate::mysql::credentials::{Credentials, credentials_of};
-use crate::mysql::driver_login::{self, DriverProxy};
+use crate::mysql::driver_proxy::{self, DriverProxy};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
@@ -499,7 +499,7 @@ async fn open(
         .stmt_cache_size(STATEMENT_CACHE)
         .max_allowed_packet(Some(packet_bytes_max))
         .client_found_rows(false);
-    let connecting = AssertUnwindSafe(driver_login::connect(spec, credentials, options)).catch_unwind();
+    let connecting = AssertUnwindSafe(driver_proxy::connect(spec, credentials, options)).catch_unwind();
     let entered = timeout(CONNECT_TIMEOUT, connecting).await;
     let (conn, proxy) = entered
         .map_err(|_| timed_out(address))?

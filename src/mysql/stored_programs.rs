@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::core::cutover::server_order::{ObjectDefinition, ObjectKind, ServerObject};
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerObject};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::store::database::{create_dir, failed, sync_folder};
 use crate::store::{Store, StoreError};
 

@@ -13,11 +13,11 @@ use crate::core::job::spec::Compression;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::{PositionError, TransactionSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::stream::transaction_set::{PositionError, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
@@ -466,10 +466,10 @@ mod tests {
     use super::*;
     use crate::core::scope::job_scope::JobScope;
     use crate::core::scope::selection::Selection;
-    use crate::core::stream::gtid_set::{SourceId, TransactionId};
     use crate::core::stream::log_details::{LogDetails, RowLocation};
     use crate::core::stream::position::{BinlogPosition, Position};
     use crate::core::stream::schema_change::{DdlKind, DdlSession, DdlStep, Replacement};
+    use crate::core::stream::transaction_set::{SourceId, TransactionId};
     use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 
     fn row() -> impl Strategy<Value = Row> {

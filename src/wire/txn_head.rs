@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::{PositionError, SourceId, TransactionId};
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::{LogAuthor, LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::{PositionError, SourceId, TransactionId};
 use crate::wire::batch::ChangeHead;
 
 #[derive(Debug, Encode, Decode)]

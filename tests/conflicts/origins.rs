@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use peer::core::row::change::Change;
-use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::TxnPart;
 use peer::core::stream::origin::Origin;
 use peer::core::stream::reader_event::ReaderEvent;
+use peer::core::stream::transaction_set::TransactionSet;
 use peer::core::table::schema::SchemaId;
 use peer::mysql::session::Session;
 use peer::mysql::sink::target::Target;

@@ -4,8 +4,8 @@ use crate::support;
 use crate::support::target::first_progress;
 
 use mysql_async::prelude::Queryable;
-use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::item::Chunk;
+use peer::core::stream::transaction_set::TransactionSet;
 use peer::core::table::schema::{SchemaId, TableName};
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;

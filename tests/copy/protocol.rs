@@ -7,8 +7,8 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
-use peer::core::stream::gtid_set::PositionForm;
-use peer::core::stream::gtid_set::TransactionSet;
+use peer::core::stream::transaction_set::PositionForm;
+use peer::core::stream::transaction_set::TransactionSet;
 use peer::flow::byte_channel::channel;
 use peer::flow::source::heartbeat::SourceHeartbeat;
 use peer::flow::source::sender::{MinimalTables, Outgoing};
@@ -18,8 +18,8 @@ use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::session::check_server;
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
-use peer::mysql::stages::merge_stage::{self, InterleaveArgs, InterleaveView};
-use peer::mysql::stages::minimal_cut::ImageMinimizer;
+use peer::mysql::stages::image_minimizer::ImageMinimizer;
+use peer::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveView};
 use peer::mysql::stages::projector::Projector;
 use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;
@@ -390,7 +390,7 @@ fn job_spec() -> peer::core::job::spec::JobSpec {
 
 fn start_stage(
     source: peer::core::job::spec::DatabaseSpec,
-    interleaver: peer::mysql::stages::merger::Interleaver,
+    interleaver: peer::mysql::stages::interleaver::Interleaver,
     mut reader: peer::mysql::source::binlog::reader::BinlogReader,
     sink: support::copy::Sink,
 ) -> Running {
@@ -398,7 +398,7 @@ fn start_stage(
     let (beats_out, beats) = watch::channel(SourceHeartbeat::default());
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
-    let merging = merge_stage::run(InterleaveArgs {
+    let merging = interleave_stage::run(InterleaveArgs {
         catalog: Default::default(),
         unfinished: Default::default(),
         spec: job_spec(),

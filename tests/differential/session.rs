@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
-use peer::core::stream::gtid_set::TransactionSet;
+use peer::core::stream::transaction_set::TransactionSet;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::servers::{self, Dialect, Role, Server};

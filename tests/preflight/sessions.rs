@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::job::spec::Secret;
-use peer::core::stream::gtid_set::TransactionSet;
+use peer::core::stream::transaction_set::TransactionSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};

@@ -2,8 +2,8 @@
 
 use peer::core::job::spec::{JobSpec, Secret, StartPoint, TlsMode};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
-use peer::core::stream::gtid_set::TransactionSet;
 use peer::core::stream::position::BinlogPosition;
+use peer::core::stream::transaction_set::TransactionSet;
 use peer::core::table::schema::TableName;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};

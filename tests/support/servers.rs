@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use peer::core::stream::gtid_set::TransactionSet;
+use peer::core::stream::transaction_set::TransactionSet;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 

@@ -10,11 +10,11 @@ use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInsta
 use peer::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, Secret, TlsMode};
 use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Row};
-use peer::core::stream::gtid_set::{TransactionId, TransactionSet};
 use peer::core::stream::item::{CopyPlan, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::{BinlogPosition, Position};
 use peer::core::stream::progress::Progress;
+use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::sink::target::Target;

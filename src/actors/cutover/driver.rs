@@ -15,7 +15,7 @@ use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_order::{ObjectKind, ServerCommand, ServerReply};
+use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerReply};
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -24,8 +24,8 @@ use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::SinkStatus;
-use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::PositionForm;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// Interval at which the sink's status is polled. It is short because applications may be blocked from writing during the wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

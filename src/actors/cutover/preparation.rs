@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::RemoteServer;
-use crate::core::cutover::server_order::{ObjectKind, ServerCommand, ServerObject};
+use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject};
 use crate::core::cutover::state::{Cutover, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::actors::job_table::snapshot::TableView;
+use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::core::ids::JobName;
 use crate::gossip::table_sync;

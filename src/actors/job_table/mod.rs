@@ -2,6 +2,6 @@
 
 pub(crate) mod background_write;
 pub(crate) mod broadcast;
-pub(crate) mod snapshot;
 pub(crate) mod table;
+pub(crate) mod view;
 pub(crate) mod writer;

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrites};
 use crate::actors::job_table::broadcast::ChangedJob;
-use crate::actors::job_table::snapshot::TableView;
+use crate::actors::job_table::view::TableView;
 use crate::actors::job_table::writer::{ChangeResult, JobTableChange, JobTableError, JobTableRequest, JobTableWriter};
 use crate::actors::ports::Clock;
 use crate::core::ids::{JobName, NodeId};

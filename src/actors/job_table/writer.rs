@@ -18,7 +18,7 @@ use tracing::{error, info};
 
 use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrites};
 use crate::actors::job_table::broadcast::ChangedJob;
-use crate::actors::job_table::snapshot::TableView;
+use crate::actors::job_table::view::TableView;
 use crate::core::alert::incident::Incident;
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::ClusterId;
@@ -32,7 +32,7 @@ use crate::core::job::setting::Setting;
 use crate::core::job::spec::{ChosenPeer, Task};
 use crate::core::mirror::mirror;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries;
 use crate::store::database::Store;

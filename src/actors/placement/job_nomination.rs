@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::actors::cluster_view::ClusterView;
-use crate::actors::job_table::snapshot::TableView;
+use crate::actors::job_table::view::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
 use crate::core::check::circular::PrecedingJobs;
 use crate::core::ids::{Epoch, JobId, NodeId};
-use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::failure::{Cause, Move, RunId, moves_of};
 use crate::core::job::merge::{EffectiveState, RunSpec, effective};
 use crate::core::job::record::{Claim, Dot, JobRecord, canonical_json};
 use crate::core::job::register::Register;
+use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::spec::{JobSpec, SinkSpec, Task};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::RetryReport;

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use crate::actors::job_table::background_write::BackgroundWrite;
-use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
+use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::job_nomination::JobNomination;
 use crate::actors::placement::owner_search::{self, Search};

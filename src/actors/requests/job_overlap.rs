@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
+use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::check::{self, require_connected};
 use crate::core::check::circular::{self, OtherJob, Ring};

@@ -10,7 +10,7 @@ use crate::actors::handle::PeerHandle;
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::caller::Caller;
 use crate::core::check::report::CheckPart;
-use crate::core::cutover::server_order::ServerCommand;
+use crate::core::cutover::server_command::ServerCommand;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};

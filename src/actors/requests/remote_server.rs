@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::privileged;
 use crate::core::access::secret_policy::SecretUse;
-use crate::core::cutover::server_order::{ServerCommand, ServerReply};
+use crate::core::cutover::server_command::{ServerCommand, ServerReply};
 use crate::core::cutover::state::Cutover;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;

@@ -12,7 +12,7 @@ use tracing::info;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
-use crate::actors::tasks::better_placed::find_better_peer;
+use crate::actors::tasks::find_better_peer::find_better_peer;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_monitor};
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::snapshot::TableView;
+use crate::actors::job_table::view::TableView;
 use crate::core::access::caller::Caller;
 use crate::core::health::summary::Desired;
 use crate::core::health::summary::JobPhase;

@@ -4,9 +4,9 @@
 //! by an alert, so it uses the names from the job file and avoids our internal terms.
 
 use crate::commands::inspect::status::{FailureView, StatusView};
-use crate::commands::moment::{clock_time, since, span};
 use crate::commands::text::{count, duration_ms};
-use crate::core::health::judgement::{ComparisonState, JobSituation};
+use crate::commands::time_format::{clock_time, since, span};
+use crate::core::health::evaluation::{ComparisonState, JobSituation};
 use crate::core::health::summary::JobPhase;
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};

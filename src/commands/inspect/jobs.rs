@@ -12,7 +12,7 @@ use crate::commands::http_request::Route;
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::health::judgement::{ComparisonState, JobHealth};
+use crate::core::health::evaluation::{ComparisonState, JobHealth};
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::job::merge::EffectiveState;
 use crate::core::job::task_report::VerifyBrief;

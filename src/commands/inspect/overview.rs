@@ -27,7 +27,7 @@ use crate::core::access::role::Role;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::cutover::state::Cutover;
-use crate::core::health::judgement::{Attention, HealthContext, JobSituation};
+use crate::core::health::evaluation::{Attention, HealthContext, JobSituation};
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::stages::JobStages;

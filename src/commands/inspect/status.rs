@@ -26,7 +26,7 @@ use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
 use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
 use crate::core::error_code::ErrorCode;
-use crate::core::health::judgement::JobHealth;
+use crate::core::health::evaluation::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::ids::JobName;
 use crate::core::job::merge::EffectiveState;
@@ -637,7 +637,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::core::health::judgement_tests::{Fixture, NOW_MS};
+    use crate::core::health::evaluation_tests::{Fixture, NOW_MS};
 
     fn status_of(scene: &Fixture, report: TaskReport) -> StatusView {
         let job = scene.job().with_report(&report);

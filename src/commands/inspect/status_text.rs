@@ -5,11 +5,11 @@ use std::fmt::Write;
 use crate::commands::AnswerText;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::inspect::status::{CopyView, PositionView, StatusView, TotalsView};
-use crate::commands::moment::span;
 use crate::commands::placement::{PlacementSummaryView, placement_text};
 use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, table, wrapped, write_field, write_wrapped,
 };
+use crate::commands::time_format::span;
 use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::JobPhase;
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};

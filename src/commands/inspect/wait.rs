@@ -24,7 +24,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// The longest wait within one request.
 const WAIT_MAX: Duration = Duration::from_secs(5);

@@ -31,7 +31,7 @@ use crate::core::job::database_group::{DatabaseGroup, unknown_group};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// Maximum members per group, to keep the group's record in the job table small. The value is a guess.
 const MEMBERS_MAX: usize = 32;

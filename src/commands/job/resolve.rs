@@ -17,9 +17,9 @@ use crate::core::apply::conflict::{ConflictKind, OnConflict};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::conflict_order::ResolveRequest;
 use crate::core::job::register::Register;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::job::resolve_request::ResolveRequest;
+use crate::core::stream::transaction_set::TransactionId;
 
 const HELP: &str = "\
 Example: peer resolve orders --keep source

@@ -198,7 +198,7 @@ mod tests {
 
     use super::*;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::scope::merge::RowSubset;
+    use crate::core::scope::fan_in::RowSubset;
     use crate::core::scope::selection::{Selection, TablePattern, TableRule};
 
     #[test]

@@ -17,7 +17,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::skip::REASON_CHARS_MAX;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 
 const HELP: &str = "\
 Example: peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"

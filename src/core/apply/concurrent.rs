@@ -11,7 +11,7 @@ use crate::core::apply::group::GroupTable;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::key::{compare_values, is_locally_ordered, key_of};
 use crate::core::row::layout::RowError;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{Column, SchemaId};
 
 /// The effect of a change on one key.

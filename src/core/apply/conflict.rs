@@ -10,7 +10,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// The number of conflict records kept per job; older conflicts are only counted. The value is a guess: enough to show a
 /// pattern, while limiting storage for a job that resolves thousands of conflicts automatically.

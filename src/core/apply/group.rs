@@ -8,14 +8,14 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
+use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::row::row_counter::counter_column;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::definition::{definition_lines, quoted};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
@@ -406,7 +406,7 @@ fn change_bytes(change: &Change) -> u64 {
 mod tests {
     use super::*;
     use crate::core::apply::net_effect::tests::{insert, table_with_key};
-    use crate::core::stream::gtid_set::TransactionId;
+    use crate::core::stream::transaction_set::TransactionId;
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {
         let gtid = TransactionId::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap();

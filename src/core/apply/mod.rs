@@ -1,5 +1,6 @@
 //! Turns source transactions into target transactions: grouping, net effects, dependencies between groups, and conflicts.
 
+pub(crate) mod bisector;
 pub(crate) mod commit_sizes;
 pub(crate) mod concurrency;
 pub(crate) mod concurrent;
@@ -8,4 +9,3 @@ pub(crate) mod dependencies;
 pub mod group;
 pub(crate) mod net_effect;
 pub(crate) mod row_by_row;
-pub(crate) mod stride;

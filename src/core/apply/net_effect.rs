@@ -17,11 +17,11 @@ use std::collections::HashMap;
 use thiserror::Error;
 
 use crate::core::apply::group::{GroupTable, GroupTables};
+use crate::core::row::auto_increment::counter_value;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::key::{KeyOrder, compare, key_of};
 use crate::core::row::layout::RowError;
-use crate::core::row::row_counter::counter_value;
 use crate::core::table::schema::{SchemaId, TableName};
 
 /// The changes cannot be folded. The stream cannot be trusted, and no part of the group may be applied.

@@ -125,8 +125,8 @@ mod tests {
     use crate::core::apply::group::{GroupLimits, Grouper};
     use crate::core::apply::net_effect::tests::{row, table_with_key};
     use crate::core::row::image::PartialRow;
-    use crate::core::stream::gtid_set::TransactionId;
     use crate::core::stream::item::TxnPart;
+    use crate::core::stream::transaction_set::TransactionId;
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     /// Returns a grouper with two tables: table 0 (`s.t`) has a key, and table 1 (`s.log`) is keyless.

@@ -18,7 +18,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
-use crate::core::scope::merge::{Overlap, RowSubset};
+use crate::core::scope::fan_in::{Overlap, RowSubset};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 

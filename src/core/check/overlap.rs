@@ -2,7 +2,7 @@
 //!
 //! Other jobs' tables come from two places: their specs in the job table (`overlaps_with_job`), and the meta tables on the target
 //! (`mysql::preflight::other_jobs`). `findings` treats both alike for `peer plan`, `peer check` and `peer submit`. It uses the
-//! same rule as the check at job start (`core::scope::merge::may_collide`). Pure.
+//! same rule as the check at job start (`core::scope::fan_in::may_collide`). Pure.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::scope::fan_in::{RowSubset, may_collide};
 use crate::core::scope::matcher::{Matcher, may_map_to};
-use crate::core::scope::merge::{RowSubset, may_collide};
 use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
 

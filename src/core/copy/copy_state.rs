@@ -250,5 +250,5 @@ impl CopyState {
 mod tests;
 
 #[cfg(test)]
-#[path = "copy_state_laws.rs"]
+#[path = "copy_state_property_tests.rs"]
 mod laws;

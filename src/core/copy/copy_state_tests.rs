@@ -1,5 +1,5 @@
 //! Example-based tests of the copy: key updates, folds, discarded chunks and keyless tables. The property tests are in
-//! `copy_state_laws`.
+//! `copy_state_property_tests`.
 
 use super::*;
 use crate::core::apply::net_effect::tests::table_with_key;
@@ -388,8 +388,8 @@ fn cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
 
 #[test]
 fn chunk_reflects_changes_withheld_from_stream() {
-    use crate::core::stream::gtid_set::TransactionSet;
     use crate::core::stream::position::Position;
+    use crate::core::stream::transaction_set::TransactionSet;
 
     let set = |text: &str| TransactionSet::parse(&format!("00000000-0000-0000-0000-000000000001:{text}")).unwrap();
     let table = table(true);

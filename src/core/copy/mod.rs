@@ -2,7 +2,7 @@
 
 pub(crate) mod chunk_size;
 pub mod copy_state;
+pub(crate) mod deferred_index;
 pub(crate) mod fold;
-pub(crate) mod late_index;
 pub(crate) mod row_bag;
 pub mod table_copy;

@@ -11,17 +11,17 @@ use crate::core::copy::chunk_size::ChunkSize;
 use crate::core::copy::copy_state::BoundaryOrder;
 use crate::core::copy::fold::{KeyFold, RouteError};
 use crate::core::copy::row_bag::{RowBag, split_chunks};
+use crate::core::row::auto_increment::{counter_column, counter_value, next_value, with_next_value};
 use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::row::key::compare;
 use crate::core::row::key::key_of;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::row::row_counter::{counter_column, counter_value, next_value, with_next_value};
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::{Chunk, Item};
 use crate::core::stream::position::is_at_or_after;
 use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// Maximum bytes of one chunk with its fold. A chunk is sent as one frame of at most 16 MiB.

@@ -4,7 +4,7 @@
 //! the same cut-over, harmless. It can neither allow writes on a server that must stay read-only, nor block writes on a server
 //! that is back in use. `mysql::cutover::decision` executes the changes in order, and may crash between any two.
 
-use crate::core::cutover::server_order::CutoverParams;
+use crate::core::cutover::server_command::CutoverParams;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriteMode {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::cutover::server_order::{ObjectKind, ServerObject};
+use crate::core::cutover::server_command::{ObjectKind, ServerObject};
 
 const WRITING_WORDS: [&str; 11] = [
     "insert", "update", "delete", "replace", "truncate", "call", "execute", "create", "alter", "drop", "rename",

@@ -4,7 +4,7 @@
 //! After the decision, the cut-over cannot be rolled back, so each step is retried until it succeeds.
 
 use crate::core::cutover::state::{CutoverOptions, CutoverPhase};
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CutoverStep {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::printable::one_line;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

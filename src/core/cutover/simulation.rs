@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_order::CutoverParams;
+use crate::core::cutover::server_command::CutoverParams;
 use crate::core::cutover::state::{Cutover, CutoverOptions, CutoverPhase};
 use crate::core::ids::{Incarnation, JobName, NodeId};
 use crate::core::job::merge::merge;
 use crate::core::job::operations::{Actor, purge};
 use crate::core::job::record::JobRecord;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 const SEEDS: u64 = 3000;
 const FAULTY_TICKS: u64 = 120;

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::cutover::server_order::{CutoverParams, ServerObject};
+use crate::core::cutover::server_command::{CutoverParams, ServerObject};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName, NodeId};
@@ -14,7 +14,7 @@ use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// The options of `peer switch`, which `peer help switch` explains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use crate::core::ddl::rewrite::column_changes;
 use crate::core::fault::Fault;
+use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
-use crate::core::scope::wanted::TableSelector;
 use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
-use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{foreign_key, reshape};
 

@@ -5,8 +5,8 @@
 
 use crate::core::filter::evaluate::{FilterRow, Truth, Val, arithmetic, compare, evaluate_branch, exact, integer, truth, value};
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::form::ValueType;
 use crate::core::filter::text_order::Collation;
+use crate::core::filter::value_type::ValueType;
 
 /// Evaluates a function call. Returns `Val::Unknown` if the server must evaluate it.
 pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {

@@ -8,9 +8,9 @@ use std::cmp::Ordering;
 
 use crate::core::filter::call::call;
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::form::ValueType;
 use crate::core::filter::temporal::{DateTimeParts, parse_date_time, parse_time};
 use crate::core::filter::text_order::{Collation, TextOrder};
+use crate::core::filter::value_type::ValueType;
 
 /// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_IN_DOUBLE: u128 = 1 << 53;

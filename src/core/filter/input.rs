@@ -7,10 +7,10 @@ use std::borrow::Cow;
 
 use crate::core::filter::evaluate::Val;
 use crate::core::filter::expr::{Exact, Expr, name_sql, text_sql};
-use crate::core::filter::form::ValueType;
 use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::type_check::Class;
+use crate::core::filter::value_type::ValueType;
 use crate::core::json::json_path::JsonPath;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};

@@ -7,10 +7,10 @@
 use crate::core::filter::collation;
 use crate::core::filter::evaluate::{self, Truth, Val, truth};
 use crate::core::filter::expr::{Expr, name_sql};
-use crate::core::filter::form::ValueType;
 use crate::core::filter::input::{Input, Inputs};
 use crate::core::filter::parse::parse;
 use crate::core::filter::type_check::check;
+use crate::core::filter::value_type::ValueType;
 use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::table::schema::{Column, TableSchema};

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::{Ddl, DdlKind};
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// The headers of a record, as names and values.

@@ -9,7 +9,7 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertSettingChange::{Mute, Threshold};
 use crate::core::alert::settings::tests::{orders, policy};
 use crate::core::error_code::ErrorCode;
-use crate::core::health::judgement::{HealthContext, JobHealth, evaluate, sample};
+use crate::core::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
 use crate::core::health::summary::{Desired, JobSummary};
 use crate::core::ids::{Incarnation, JobName, NodeId};
 use crate::core::job::failure::{Cause, RunId};

@@ -1,10 +1,10 @@
 //! Job health: the single place that determines what is wrong with a job (docs/reference/status.md#health).
 //!
-//! `summary` collects the facts and `judgement::evaluate` judges them. Status, jobs, the overview, metrics and alerts only render the result.
+//! `summary` collects the facts and `evaluation::evaluate` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 
-pub mod judgement;
+pub mod evaluation;
 pub mod observed_lags;
 pub mod summary;
 
 #[cfg(test)]
-pub(crate) mod judgement_tests;
+pub(crate) mod evaluation_tests;

@@ -258,3 +258,14 @@ pub enum Desired {
     Pause,
     Stop,
 }
+
+impl Desired {
+    /// The name, as in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Run => "run",
+            Self::Pause => "pause",
+            Self::Stop => "stop",
+        }
+    }
+}

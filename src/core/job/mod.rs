@@ -1,6 +1,5 @@
 //! Jobs: the spec that an operator submits, the record that peers share, and the operations on that record.
 
-pub mod conflict_order;
 pub(crate) mod database_group;
 pub(crate) mod failure;
 pub(crate) mod job_file;
@@ -11,6 +10,7 @@ pub(crate) mod pair;
 pub(crate) mod policy;
 pub mod record;
 pub(crate) mod register;
+pub mod resolve_request;
 pub(crate) mod setting;
 pub mod skip;
 pub mod spec;

@@ -19,7 +19,7 @@ use crate::core::job::spec::{ChosenPeer, Preferences, Task};
 use crate::core::job::versions::{self, past_of};
 use crate::core::redactable::Redactable;
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::TableName;
 
 /// The author of an operation: its identity, its next unused counter, and display information.

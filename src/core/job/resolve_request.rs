@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::OnConflict;
 use crate::core::job::register::Register;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 
 /// A `peer resolve` request. Only the latest is stored, because a job pauses at one transaction at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::job::record::{Extra, canonical_json};
 use crate::core::stream::catalog::CatalogChange;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::TableSchema;
 
 /// Maximum number of skip requests per job; the newest are kept. An operator who needs more in one incarnation should use

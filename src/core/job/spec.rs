@@ -19,8 +19,8 @@ use crate::core::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::Selection;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::ContinuousSpec;
 

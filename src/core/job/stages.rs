@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::job::status::{SinkPhase, SinkStatus, SourceStatus};
 use crate::core::link::wait_clock::WaitTime;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::lag::BEHIND_MS;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// A stage counts as a bottleneck if changes wait for it at least this percentage of the time.
 const MOSTLY_PERCENT: u8 = 50;

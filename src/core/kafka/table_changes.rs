@@ -6,7 +6,7 @@
 use crate::core::ddl::online_change::mismatch_reason;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
-use crate::core::scope::wanted::TableSelector;
+use crate::core::scope::selector::TableSelector;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, key_differs};
 use crate::core::stream::scope_change::ScopeChange;

@@ -1,7 +1,7 @@
 //! Reduces row images to the key and the changed columns, like `binlog_row_image = MINIMAL`. This is sufficient for a target
 //! that accepts row events.
 //!
-//! Used at the end of the source task (`mysql::stages::minimal_cut`) for the tables that the sink requested. The earlier stages
+//! Used at the end of the source task (`mysql::stages::image_minimizer`) for the tables that the sink requested. The earlier stages
 //! (copy, filters and mappings) work on whole rows. Inserts, key updates and cascading changes keep their full images.
 
 use crate::core::row::change::Change;

@@ -1,5 +1,6 @@
 //! Rows as bytes: layout, values, keys, images and changes.
 
+pub(crate) mod auto_increment;
 pub(crate) mod cascade;
 pub mod change;
 pub(crate) mod decimal;
@@ -8,5 +9,4 @@ pub(crate) mod jsonb;
 pub mod key;
 pub mod layout;
 pub mod minimal_image;
-pub(crate) mod row_counter;
 pub mod value;

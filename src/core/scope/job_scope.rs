@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::scope::selection::{SelectedTable, Selection, choose_one};
-use crate::core::scope::wanted::TableSelector;
+use crate::core::scope::selector::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 

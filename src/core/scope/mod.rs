@@ -1,13 +1,13 @@
 //! What a job replicates: which tables, rows and columns, and under which names they reach the target.
 
 pub mod allowed_schemas;
+pub(crate) mod fan_in;
 pub mod job_scope;
 pub(crate) mod matcher;
-pub(crate) mod merge;
 pub(crate) mod name_regex;
 pub(crate) mod online_tool;
 pub(crate) mod projection;
 pub(crate) mod protected_schemas;
 pub mod selection;
+pub(crate) mod selector;
 pub(crate) mod table_map;
-pub(crate) mod wanted;

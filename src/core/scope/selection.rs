@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::scope::fan_in::collisions;
 use crate::core::scope::matcher::Matcher;
-use crate::core::scope::merge::collisions;
 use crate::core::scope::name_regex::NameRegex;
 use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::RowKind;

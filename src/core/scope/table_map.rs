@@ -6,7 +6,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::scope::selection::{SelectedTable, TableRule};
-use crate::core::scope::wanted::TableSelector;
+use crate::core::scope::selector::TableSelector;
 use crate::core::table::foreign_key;
 use crate::core::table::mapping::{MappedColumn, TableMap, definition, is_same};
 use crate::core::table::schema::{TableName, TableSchema};

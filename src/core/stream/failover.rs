@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerState {

@@ -8,8 +8,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::gtid_set::{PositionError, TransactionId};
 use crate::core::stream::position::FIRST_EVENT;
+use crate::core::stream::transaction_set::{PositionError, TransactionId};
 
 /// The maximum number of servers for which the last transaction is recorded. Checking each server's transaction costs one
 /// short binlog dump when the job connects.

@@ -3,7 +3,7 @@
 //! That happens after `SET GLOBAL gtid_purged`, and after a reset of the binary log under an open dump. Without this check the lag
 //! would grow for ever, and status could not name a cause.
 
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// Consecutive heartbeats, one a second, for which a gap must persist.
 const HEARTBEATS_MIN: u32 = 5;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// A transaction, or one part of a large transaction. The parts of a transaction are consecutive in the stream.

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// The lag in milliseconds from which a job counts as behind. A job with less lag is never reported as stalled, bottlenecked
 /// or at risk of a binlog purge. The value is a guess: five heartbeat intervals.

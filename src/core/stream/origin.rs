@@ -12,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stable_hash::hex256;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 
 /// Maximum number of servers in an origin: as many as fit in the column of `peer_meta.progress` that stores it.
 const DATABASES_MAX: usize = 27;

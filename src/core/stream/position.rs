@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 
 /// Where the first event of every binary log file begins.
 pub(crate) const FIRST_EVENT: u64 = 4;

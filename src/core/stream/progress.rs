@@ -10,8 +10,8 @@ use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Everything that a source task needs to resume from the target's position.
@@ -46,11 +46,11 @@ pub struct Progress {
     pub next_scope: Option<Box<JobScope>>,
     /// Transactions that the target has committed only in part. The source must send them again with the same changes, so the
     /// scope cannot change until they are complete.
-    #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
+    #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub unfinished: TransactionSet,
     /// Transactions that an operator skipped; the source does not read their rows. Set only when a sink sends progress to its
     /// source.
-    #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
+    #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub skips: TransactionSet,
     /// `server_uuid` of the target. Set only when a sink sends progress to its source.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -90,13 +90,13 @@ pub struct CopyRow {
     pub rows_estimate: Option<u64>,
     /// All rows of the table are on the target.
     pub is_done: bool,
-    /// The target table may lack plain indexes (`core::copy::late_index`), which are added once all rows are copied. The source
+    /// The target table may lack plain indexes (`core::copy::deferred_index`), which are added once all rows are copied. The source
     /// ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_indexes: bool,
     /// The transactions that the source had executed when this table's definition was read and its copy started. Their changes to
     /// the table are ignored, because the copy already includes them. Empty for a table that existed when the job started.
-    #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
+    #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub since: TransactionSet,
     /// What happens to the rows that the target table already had.
     #[serde(default, skip_serializing_if = "OldRows::is_none")]

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;
 
 /// Changes to a list: its new length, and the elements that differ.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// The lower and upper bounds of the warning threshold. A warning is raised when the time until the purge falls below ten
 /// times the job's lag, clamped to these bounds. Scaling with the lag avoids a warning at every short pause on a server with

@@ -9,11 +9,11 @@ use crate::core::printable::one_line;
 use crate::core::redactable::Redactable;
 use crate::core::sql::token::ParseMode;
 use crate::core::stream::catalog::CatalogChange;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::CopyRow;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// The client collation that is assumed if the binlog event names none: utf8mb4_0900_ai_ci. It is only a fallback, because

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
     use crate::core::scope::selection::Selection;
-    use crate::core::stream::gtid_set::TransactionSet;
+    use crate::core::stream::transaction_set::TransactionSet;
     use crate::core::table::schema::{Cascade, ColumnKind};
 
     fn name(table: &str) -> TableName {

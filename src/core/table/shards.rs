@@ -3,9 +3,9 @@
 //! The shards change one at a time and in any order, so the target's table must accept the rows of all of them. Only the
 //! parts that the statement changed are examined, so the computation is idempotent.
 
+use crate::core::table::compatibility::can_store;
 use crate::core::table::definition::{Columns, identifier_bytes, quoted, renamed};
 use crate::core::table::difference::{ColumnOutcome, Definition};
-use crate::core::table::fit::can_store;
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 

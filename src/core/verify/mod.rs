@@ -2,7 +2,7 @@
 
 pub(crate) mod continuous;
 pub(crate) mod outline;
-pub(crate) mod question;
 pub(crate) mod recent_changes;
 pub(crate) mod report;
+pub(crate) mod request;
 pub(crate) mod suspects;

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::outline::TableOutline;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
-use crate::core::verify::question::RowDigest;
+use crate::core::verify::request::RowDigest;
 
 /// How many consecutive checks must show a difference. A row that keeps alternating between two values looks different in one
 /// check with a probability of 1/4, so a single check is not enough.

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
-use crate::core::job::conflict_order::ResolveRequest;
+use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};

@@ -20,7 +20,7 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
-use crate::core::job::conflict_order::ResolveRequest;
+use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;

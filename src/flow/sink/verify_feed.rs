@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::ids::JobId;
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;

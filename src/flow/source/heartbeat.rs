@@ -6,7 +6,7 @@
 use tokio::sync::watch;
 
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::wire::json::Json;
 use crate::wire::message::SourceToSink;
 

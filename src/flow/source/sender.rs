@@ -93,7 +93,7 @@ pub struct SenderArgs {
     pub durable: watch::Sender<Durable>,
     /// Whether the sink has asked to pause the copy.
     pub copy_held: watch::Sender<bool>,
-    /// Tables for which the sink wants minimal images, for `mysql::stages::minimal_cut`.
+    /// Tables for which the sink wants minimal images, for `mysql::stages::image_minimizer`.
     pub minimal: watch::Sender<MinimalTables>,
     /// The job's new scope, if its tables differ from those of this stream.
     pub next_scope: watch::Sender<Option<Box<JobScope>>>,

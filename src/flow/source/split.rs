@@ -43,7 +43,7 @@ pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 mod tests {
     use super::*;
     use crate::core::row::change::Row;
-    use crate::core::stream::gtid_set::TransactionId;
+    use crate::core::stream::transaction_set::TransactionId;
     use crate::core::table::schema::SchemaId;
 
     fn txn(rows: usize, bytes: usize) -> TxnPart {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::core::check::grants::schema_pattern;
-use crate::core::cutover::server_order::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
+use crate::core::cutover::server_command::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

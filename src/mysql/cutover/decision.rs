@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
-use crate::core::cutover::server_order::CutoverParams;
-use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::cutover::server_command::CutoverParams;
+use crate::core::stream::transaction_set::PositionForm;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -1,14 +1,14 @@
-//! The server side of a switch: executes the commands of `core::cutover::server_order`, each on its own connection.
+//! The server side of a switch: executes the commands of `core::cutover::server_command`, each on its own connection.
 
 mod accounts;
 pub(crate) mod closed_source;
 mod decision;
 mod survey;
 
-use crate::core::cutover::server_order::{ServerCommand, ServerReply};
+use crate::core::cutover::server_command::{ServerCommand, ServerReply};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::trial_schema;
-use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::transaction_set::PositionForm;
 use crate::mysql::credentials;
 use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;

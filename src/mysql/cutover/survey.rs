@@ -2,7 +2,7 @@
 //! despite `read_only`.
 
 use crate::core::cutover::definers::{StoredProgram, unfenced};
-use crate::core::cutover::server_order::{Inventory, ObjectKind, ServerObject};
+use crate::core::cutover::server_command::{Inventory, ObjectKind, ServerObject};
 use crate::core::table::schema::TableName;
 use crate::mysql::cutover::accounts::{self, text_list};
 use crate::mysql::error::Error;

@@ -8,8 +8,8 @@ use std::fmt;
 use crate::core::ddl::rewrite::{self, IgnoredKeys, dialect};
 use crate::core::sql::token::ParseMode;
 use crate::core::sql::versioned_comment;
-use crate::core::stream::gtid_set::{PositionForm, TransactionSet};
 use crate::core::stream::schema_change::DdlSession;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::flavor::hosting::Hosting;
 

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use crate::core::check::circular::Upstream;
 use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
 use crate::core::job::spec::JobSpec;
-use crate::core::scope::merge::RowSubset;
+use crate::core::scope::fan_in::RowSubset;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::TARGET_NAME;

@@ -9,7 +9,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::stable_hash::uuid_of;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;

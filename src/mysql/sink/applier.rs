@@ -20,14 +20,14 @@ use crate::core::ids::Seq;
 use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
 use crate::core::redactable::redactable;
-use crate::core::row::row_counter;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::row::auto_increment;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::{ListEdit, ProgressEdit, Resumption};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::byte_channel::SizedItem;
 use crate::flow::error::FlowError;
@@ -223,7 +223,7 @@ impl<'a> Applier<'a> {
         if known == Some(&table) {
             return Ok(());
         }
-        if let Some(next) = known.and_then(|known| row_counter::changed_value(known, &table)) {
+        if let Some(next) = known.and_then(|known| auto_increment::changed_value(known, &table)) {
             return Ok(self.target.table_manager().raise_counter(&table, next).await?);
         }
         self.grouper.set_table(id, table.on_target().into_owned());

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::core::apply::group::Group;
-use crate::core::copy::late_index::deferred_indexes;
+use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
 use crate::core::stream::item::CopyPlan;

@@ -86,18 +86,18 @@ mod tests {
     use crate::config::job::parse_job;
     use crate::core::ids::NodeId;
     use crate::core::row::change::{Change, Row, memory_bytes};
-    use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
     use crate::core::stream::item::{Item, TxnPart};
     use crate::core::stream::position::BinlogPosition;
+    use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
     use crate::core::table::schema::SchemaId;
     use crate::flow::byte_channel::channel;
     use crate::flow::source::heartbeat::LatestHeartbeat;
     use crate::flow::source::sender::{self, SenderArgs};
     use crate::flow::source::series::{CopySeries, ReaderSeries};
     use crate::mysql::stages::chunk_tasks::ChunkTasks;
-    use crate::mysql::stages::merge_stage::{self, InterleaveArgs};
-    use crate::mysql::stages::merger::Interleaver;
-    use crate::mysql::stages::minimal_cut::ImageMinimizer;
+    use crate::mysql::stages::image_minimizer::ImageMinimizer;
+    use crate::mysql::stages::interleave_stage::{self, InterleaveArgs};
+    use crate::mysql::stages::interleaver::Interleaver;
     use crate::mysql::stages::projector::Projector;
     use crate::mysql::stages::pump::Pump;
     use crate::store::spill::SpillFolder;
@@ -165,7 +165,7 @@ mod tests {
         };
         stages.spawn(sender::run(sending, CancellationToken::new()));
         let interleaver = Interleaver::new(&source, &[], &[], TransactionSet::default().into());
-        let merging = merge_stage::run(InterleaveArgs {
+        let merging = interleave_stage::run(InterleaveArgs {
             catalog: Default::default(),
             unfinished: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),

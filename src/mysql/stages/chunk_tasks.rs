@@ -25,7 +25,7 @@ use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
 use crate::mysql::source::session;
 use crate::mysql::source::session::check_server;
 use crate::mysql::stages::chunk_errors::RETRIES_MAX;
-use crate::mysql::stages::merger::Interleaver;
+use crate::mysql::stages::interleaver::Interleaver;
 
 /// Maximum bytes of a chunk when it is read. It may grow beyond this later, as the stream folds changes into it.
 const CHUNK_READ_MAX: u64 = 8 << 20;

@@ -7,10 +7,10 @@
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
+use crate::core::stream::transaction_set::PositionForm;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::binlog_end;

@@ -6,8 +6,8 @@
 use futures_util::FutureExt;
 
 use crate::core::row::change::memory_bytes;
-use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteSender;
 use crate::flow::error::FlowError;

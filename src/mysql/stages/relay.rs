@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::address;
-use crate::core::stream::gtid_set::TransactionSet;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;

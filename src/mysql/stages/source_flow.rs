@@ -21,10 +21,10 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{Durable, SentTotals, SourceStatus, TablesRead};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
@@ -44,9 +44,9 @@ use crate::mysql::source::session::check_server;
 use crate::mysql::stages::change_reader::ChangeReader;
 use crate::mysql::stages::change_reader::QuietSource;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
-use crate::mysql::stages::merge_stage::{self, InterleaveArgs, InterleaveView};
-use crate::mysql::stages::merger::Interleaver;
-use crate::mysql::stages::minimal_cut::ImageMinimizer;
+use crate::mysql::stages::image_minimizer::ImageMinimizer;
+use crate::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveView};
+use crate::mysql::stages::interleaver::Interleaver;
 use crate::mysql::stages::prerequisites;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
@@ -393,7 +393,7 @@ impl SourceStages {
             .with_acknowledged(start.acknowledged.clone())
             .with_position_hint(start.hint.clone());
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).with_copy_spec(self.spec.source.snapshot);
-        let merging = merge_stage::run(InterleaveArgs {
+        let merging = interleave_stage::run(InterleaveArgs {
             interleaver,
             projector: Projector::new(endpoint.clone(), &start.tables)?,
             minimal: ImageMinimizer::new(&start.tables, self.minimal.clone()),

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::transaction_set::PositionForm;
 use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::mysql::address_check::AddressCheck;
 use crate::mysql::credentials;

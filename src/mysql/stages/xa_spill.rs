@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use crate::core::job::spec::Compression;
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::TransactionId;
 use crate::core::stream::item::{Item, TxnPart};
+use crate::core::stream::transaction_set::TransactionId;
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;
 use crate::wire::batch::{BatchEncoder, decode_batch, encode_batch};
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::core::error_code::ErrorCode;
     use crate::core::row::change::Row;
-    use crate::core::stream::gtid_set::SourceId;
+    use crate::core::stream::transaction_set::SourceId;
     use crate::core::table::schema::SchemaId;
 
     fn gtid(number: u64) -> TransactionId {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
-use crate::core::verify::question::{RowsRequest, RowsResponse};
+use crate::core::verify::request::{RowsRequest, RowsResponse};
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;

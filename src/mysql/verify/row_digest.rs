@@ -13,7 +13,7 @@ use crate::core::row::change::{Key, Row};
 use crate::core::scope::projection::Projection;
 use crate::core::table::difference::Definition;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
-use crate::core::verify::question::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse};
+use crate::core::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse};
 use crate::mysql::canonical::{encode_key, select_expression, select_list};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;

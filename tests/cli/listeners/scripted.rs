@@ -39,7 +39,7 @@ use peer::core::check::report::{CheckLine, Checks, Side};
 use peer::core::disposition::Disposition;
 use peer::core::error_code::ErrorCode;
 use peer::core::fault::{Fault, Faults};
-use peer::core::health::judgement::JobHealth;
+use peer::core::health::evaluation::JobHealth;
 use peer::core::health::summary::{Desired, JobPhase};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};

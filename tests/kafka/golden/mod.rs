@@ -15,8 +15,8 @@ use peer::core::format::encoder::Encoder;
 use peer::core::format::error::FormatError;
 use peer::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
 use peer::core::format::spec::{RecordFormat, RecordSpec};
-use peer::core::stream::gtid_set::TransactionId;
 use peer::core::stream::schema_change::DdlKind;
+use peer::core::stream::transaction_set::TransactionId;
 use peer::core::table::schema::{SchemaId, TableSchema};
 
 use comparison::{TextRecord, compare, members};

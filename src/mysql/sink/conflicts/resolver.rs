@@ -7,17 +7,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::core::apply::bisector::Bisector;
 use crate::core::apply::concurrent::KeyChange;
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT};
 use crate::core::apply::group::Group;
-use crate::core::apply::stride::Bisector;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
-use crate::core::job::conflict_order::ResolveRequest;
+use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;
 use crate::flow::sink::ApplyJob;
 use crate::mysql::error::Error;

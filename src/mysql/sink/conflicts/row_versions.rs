@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::core::apply::concurrent::RowVersion;
 use crate::core::row::change::{Key, Row};
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;

@@ -16,7 +16,7 @@ use crate::core::table::difference::ColumnOutcome;
 use crate::core::table::mapping::{TableMap, is_same};
 use crate::core::table::schema::TableSchema;
 use crate::core::table::shards::{self, ShardChange};
-use crate::core::table::{difference, fit, reshape};
+use crate::core::table::{compatibility, difference, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -213,7 +213,7 @@ async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) 
     let found = inspect::known_columns(session, std::slice::from_ref(&present.name))
         .await?
         .remove(&present.name);
-    Ok(!found.is_some_and(|found| fit::is_wider(&present.columns, &found)))
+    Ok(!found.is_some_and(|found| compatibility::is_wider(&present.columns, &found)))
 }
 
 /// What a statement does to the source's table.

@@ -2,6 +2,7 @@
 
 mod alteration;
 pub(crate) mod context;
+pub(crate) mod dry_run;
 pub(crate) mod expectation;
 pub(crate) mod foreign_indexes;
 mod journal;
@@ -12,4 +13,3 @@ pub(crate) mod scope_run;
 pub(crate) mod shadow;
 pub(crate) mod staging;
 mod steps;
-pub(crate) mod try_out;

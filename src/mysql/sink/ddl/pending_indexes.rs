@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::core::copy::late_index::deferred_indexes;
+use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
 use crate::core::stream::progress::CopyRow;

@@ -13,7 +13,7 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::wanted::TableSelector;
+use crate::core::scope::selector::TableSelector;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::progress_edit::ListEdit;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep, RowEffect};

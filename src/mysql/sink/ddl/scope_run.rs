@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::core::copy::late_index::deferred_indexes;
+use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::stream::progress::{CopyRow, OldRows};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::table::compatibility;
 use crate::core::table::definition::without_counter;
-use crate::core::table::fit;
 use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
@@ -179,7 +179,7 @@ async fn copied_again(
     let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
     let is_as_made = found
         .get(&table.name)
-        .is_some_and(|found| !fit::is_wider(&before.columns, found));
+        .is_some_and(|found| !compatibility::is_wider(&before.columns, found));
     let is_archive = known.is_archive() && by.table.is_archive();
     let old_rows = match () {
         () if is_archive && is_fit && table.key.is_some() => OldRows::Merged,

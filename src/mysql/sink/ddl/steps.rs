@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
-use crate::core::scope::wanted::RowMapping;
+use crate::core::scope::selector::RowMapping;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress::OldRows;

@@ -8,7 +8,7 @@ use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDi
 use crate::core::ids::{JobId, Seq};
 use crate::core::job::skip::Skip;
 use crate::core::redactable::Redactable;
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -1,6 +1,6 @@
 //! Checks, before the job exists, that the target accepts the tables that the job will create.
 //!
-//! `mysql::sink::ddl::try_out` creates and drops empty tables, and this module turns the results into findings with fixes. It
+//! `mysql::sink::ddl::dry_run` creates and drops empty tables, and this module turns the results into findings with fixes. It
 //! also checks what an empty table cannot show: privileges on the real schemas, constraint names that are already taken, and
 //! values that depend on the time zone.
 
@@ -22,7 +22,7 @@ use crate::mysql::preflight::access::grant;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::try_out::{DryRunResult, RejectedTable, dry_run};
+use crate::mysql::sink::ddl::dry_run::{DryRunResult, RejectedTable, dry_run};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::create::zoned_columns;
 
@@ -30,7 +30,7 @@ use crate::mysql::sink::tables::create::zoned_columns;
 /// (`actors::requests::check`).
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Privileges that `try_out` needs on the scratch schema.
+/// Privileges that `dry_run` needs on the scratch schema.
 const SCRATCH_PRIVILEGES: &str = "CREATE, ALTER, INDEX, DROP, REFERENCES";
 
 /// Checks the tables that do not exist on the target yet.

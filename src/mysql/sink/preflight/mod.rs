@@ -3,10 +3,10 @@
 //! The checks of the source and the checks common to both sides are in `mysql::preflight`. A sink repeats the checks in
 //! `examine_target` when it starts.
 
+mod dry_run;
 mod target_server;
 mod target_sessions;
 mod target_tables;
-mod try_out;
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
         report.findings.extend(left_out(source));
         report
             .findings
-            .extend(try_out::check(&mut session, spec, source, &grants).await?);
+            .extend(dry_run::check(&mut session, spec, source, &grants).await?);
     }
     session.close().await;
     Ok(report)

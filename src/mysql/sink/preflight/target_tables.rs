@@ -9,7 +9,7 @@ use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
-use crate::core::table::fit;
+use crate::core::table::compatibility;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -225,7 +225,7 @@ fn is_shared(own: &[JobTableInfo], begun: &BTreeSet<String>, writers: &[Overlapp
 
 /// Returns how the table differs from the source table.
 fn differences(wanted: &TableFacts, found: &TableSchema, needed: &[String]) -> Vec<String> {
-    let mut mismatches = fit::column_differences(&wanted.columns, &found.columns, needed);
+    let mut mismatches = compatibility::column_differences(&wanted.columns, &found.columns, needed);
     if mismatches.is_empty() && wanted.has_key && found.key.is_none() {
         mismatches.push("no primary key".to_owned());
     }

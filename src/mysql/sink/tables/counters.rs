@@ -6,7 +6,7 @@
 
 use tracing::{info, warn};
 
-use crate::core::row::row_counter::next_value;
+use crate::core::row::auto_increment::next_value;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -1,6 +1,6 @@
 //! Creates the target's tables from the source's definitions, or checks that the existing tables are suitable.
 //!
-//! Called by `table_manager` before the first group, and by `try_out`, which test-creates the same tables before the job exists. An
+//! Called by `table_manager` before the first group, and by `dry_run`, which test-creates the same tables before the job exists. An
 //! existing table is compared only by its columns and key, because whoever created it may have omitted features that this server
 //! does not support.
 
@@ -8,11 +8,11 @@ use tracing::warn;
 
 use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
-use crate::core::row::row_counter::{next_value, with_next_value};
+use crate::core::row::auto_increment::{next_value, with_next_value};
 use crate::core::stream::progress::OldRows;
+use crate::core::table::compatibility;
 use crate::core::table::definition;
 use crate::core::table::definition::without_counter;
-use crate::core::table::fit;
 use crate::core::table::mapping::staging_name;
 use crate::core::table::reshape;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -312,7 +312,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
     inspect::show_hidden_keys(session).await?;
     let found = inspect::columns(session, name).await?;
     let needed = inspect::needed_columns(session, name).await?;
-    let mut mismatches = fit::column_differences(&table.columns, &found, &needed);
+    let mut mismatches = compatibility::column_differences(&table.columns, &found, &needed);
     if let Some(key) = &table.key {
         let sql = format!(
             "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \

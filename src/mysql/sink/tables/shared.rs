@@ -7,7 +7,7 @@
 
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
-use crate::core::scope::merge::{RowSubset, may_collide};
+use crate::core::scope::fan_in::{RowSubset, may_collide};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;

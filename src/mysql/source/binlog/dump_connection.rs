@@ -13,10 +13,10 @@ use mysql_common::packets::{ComRegisterSlave, Sid};
 use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::SourceId;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::DumpStart;
 use crate::core::stream::position::FIRST_EVENT;
+use crate::core::stream::transaction_set::SourceId;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::flavor::Flavor;

@@ -1,8 +1,8 @@
 //! Which transactions a server has in its binlog, and for how long it keeps them.
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::retention::BinlogExtent;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::session::Session;

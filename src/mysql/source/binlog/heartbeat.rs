@@ -1,6 +1,6 @@
 //! Queries a server for its executed transactions and its current time (docs/algorithms/lag.md).
 
-use crate::core::stream::gtid_set::PositionForm;
+use crate::core::stream::transaction_set::PositionForm;
 use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

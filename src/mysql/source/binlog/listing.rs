@@ -1,7 +1,7 @@
 //! Reads the binary log as SHOW BINARY LOGS and SHOW BINLOG EVENTS describe it, in pages, so that no statement runs for long.
 
-use crate::core::stream::gtid_set::{PositionForm, TransactionId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
+use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use flate2::read::ZlibDecoder;
 
-use crate::core::stream::gtid_set::{SourceId, TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
 use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, Query, kind};
 use crate::mysql::source::binlog::xid::Xid;
 

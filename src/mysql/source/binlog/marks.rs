@@ -5,8 +5,8 @@
 
 use mysql_async::binlog::events::{AnonymousGtidEvent, Event, GtidEvent};
 
-use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
+use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::mysql::source::binlog::event::{CorruptEvent, kind, rotation};
 use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::mariadb;

@@ -7,8 +7,8 @@ use std::sync::{Arc, LazyLock};
 
 use crate::core::ids::JobName;
 use crate::core::row::change::{Change, Row};
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::origin::Origin;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::PositionForm;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;

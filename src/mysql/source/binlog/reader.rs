@@ -11,15 +11,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{DatabaseSpec, SinkSpec};
-pub use crate::core::scope::wanted::TableSelector;
+pub use crate::core::scope::selector::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::stable_hash::uuid_of;
-use crate::core::stream::gtid_set::PositionForm;
-use crate::core::stream::gtid_set::TransactionSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::position::DumpStart;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::Ddl;
+use crate::core::stream::transaction_set::PositionForm;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::schema::cascades::has_unlogged_cascades;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::{TransactionId, TransactionSet};
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::flavor::Flavor;

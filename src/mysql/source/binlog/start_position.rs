@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::gtid_set::{PositionForm, SourceId, TransactionSet};
 use crate::core::stream::position::{BinlogPosition, DumpStart, FIRST_EVENT, is_at_or_after};
+use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionSet};
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::core::stream::gtid_set::TransactionId;
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
 use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent};
 use crate::mysql::source::binlog::origin_mark;

@@ -15,8 +15,8 @@ use crate::core::copy::table_copy::ReadRows;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::spec::ThreadLimit;
+use crate::core::row::auto_increment::{counter_column, next_value};
 use crate::core::row::change::{Key, Row};
-use crate::core::row::row_counter::{counter_column, next_value};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
@@ -26,8 +26,8 @@ use crate::mysql::quote;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
+use crate::mysql::source::chunks::blocking_monitor::{self, BlockingMonitor};
 use crate::mysql::source::chunks::key_range;
-use crate::mysql::source::chunks::waiting_users::{self, BlockingMonitor};
 use crate::mysql::source::session;
 use crate::mysql::storage_engine::other_than_innodb;
 
@@ -347,7 +347,7 @@ impl ChunkReader {
         let (high_mark, is_locked) = match lock {
             Some(lock) => {
                 let marked = self.begin_view_under_lock(lock.connection_id()).await?;
-                waiting_users::kill(&mut self.session, lock.connection_id()).await?;
+                blocking_monitor::kill(&mut self.session, lock.connection_id()).await?;
                 self.end_view().await?;
                 marked
             }
@@ -486,7 +486,7 @@ impl ChunkReader {
             return Ok(None);
         };
         let (high_mark, is_locked) = self.begin_view_under_lock(lock.connection_id()).await?;
-        waiting_users::kill(&mut self.session, lock.connection_id()).await?;
+        blocking_monitor::kill(&mut self.session, lock.connection_id()).await?;
         if is_locked {
             return Ok(Some(high_mark));
         }
@@ -512,7 +512,7 @@ impl ChunkReader {
             .await
         {
             Ok(()) => Ok(Some(lock)),
-            Err(Error::TimedOut { .. }) => waiting_users::kill(&mut self.session, connection).await.map(|()| None),
+            Err(Error::TimedOut { .. }) => blocking_monitor::kill(&mut self.session, connection).await.map(|()| None),
             Err(error) if error.is_lock_conflict() => Ok(None),
             Err(error) => Err(error),
         }

@@ -1,8 +1,8 @@
 //! Reading tables in ranges of keys, for the copy.
 
+pub(crate) mod blocking_monitor;
 pub mod chunk_reader;
 pub mod filter_oracle;
 pub(crate) mod key_literal;
 pub(crate) mod key_oracle;
 pub mod key_range;
-pub(crate) mod waiting_users;
