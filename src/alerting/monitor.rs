@@ -66,7 +66,7 @@ async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &Cl
     let start = Instant::now();
     let changes = block_in_place(|| {
         let (table, clock) = (peer.jobs().view(), peer.me().clock());
-        let (known, policy) = (Vec::from_iter(table.incidents()), table.alert_policy());
+        let (known, policy) = (table.incidents().collect::<Vec<_>>(), table.alert_policy());
         let readings = readings::measure(peer, health, &policy);
         evaluator.evaluate(&readings, &known, &policy, clock.now(), clock.wall_ms())
     });
@@ -86,9 +86,10 @@ async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &Cl
 /// The job table rejected the write.
 pub(crate) async fn record(peer: &PeerHandle, incident: &Incident) -> Result<(), JobTableError> {
     let (rule, alert) = (incident.rule.as_str(), incident.message());
-    match incident.is_open() {
-        true => warn!(rule, %alert, "incident opened"),
-        false => info!(rule, %alert, "incident resolved"),
+    if incident.is_open() {
+        warn!(rule, %alert, "incident opened")
+    } else {
+        info!(rule, %alert, "incident resolved")
     }
     match peer
         .jobs()

@@ -354,9 +354,10 @@ async fn buffer_request(
         .extensions
         .get::<RequestContext>()
         .is_some_and(|context| context.caller.has_role(Role::Admin));
-    let (bytes_max, _turn) = match is_admin && head.uri.path() == RESTORE.path {
-        true => (SNAPSHOT_BYTES_MAX, Some(LARGE_BODY.acquire().await)),
-        false => (JOB_TEXT_BYTES_MAX, None),
+    let (bytes_max, _turn) = if is_admin && head.uri.path() == RESTORE.path {
+        (SNAPSHOT_BYTES_MAX, Some(LARGE_BODY.acquire().await))
+    } else {
+        (JOB_TEXT_BYTES_MAX, None)
     };
     let body = match to_bytes(body, bytes_max).await {
         Ok(body) => body,

@@ -96,10 +96,12 @@ impl LocalCallers {
             is_member.then_some(*role)
         };
         let is_anybody = uid == self.overflow && !is_in_group;
-        let role = match uid.is_root() || uid == self.own {
-            _ if is_anybody => None,
-            true => Some(Role::Admin),
-            false => of_group(),
+        let role = if is_anybody {
+            None
+        } else if uid.is_root() || uid == self.own {
+            Some(Role::Admin)
+        } else {
+            of_group()
         };
         Caller::user(&name, role, &origin.to_string())
     }

@@ -191,9 +191,12 @@ impl Client {
         // false answer.
         let must_be_trusted = self.token.is_some() || method != Method::GET;
         let (address, stream) = self.connect(must_be_trusted).await?;
-        let silent = |error: hyper::Error| match address.is_plaintext() && (error.is_parse() || error.is_incomplete_message()) {
-            true => tls_expected(&address, &error),
-            false => no_peer(&address, &error.to_string()),
+        let silent = |error: hyper::Error| {
+            if address.is_plaintext() && (error.is_parse() || error.is_incomplete_message()) {
+                tls_expected(&address, &error)
+            } else {
+                no_peer(&address, &error.to_string())
+            }
         };
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(silent)?;
         // The task ends after the response or the protocol upgrade. Connection errors are reported through the request.

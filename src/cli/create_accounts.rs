@@ -58,12 +58,12 @@ pub(super) fn run(
     command_runtime()?.block_on(async {
         let mut accounts = Vec::new();
         for (task, side, grants) in [(Task::Source, "source", source), (Task::Sink, "target", target)] {
-            match ["both", side].contains(&sides) {
-                true if task == Task::Sink && spec.sink.as_mysql().is_none() => {
+            if ["both", side].contains(&sides) {
+                if task == Task::Sink && spec.sink.as_mysql().is_none() {
                     terminal::eprint_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.")
+                } else {
+                    accounts.push(NewAccount::check(spec, (task, side), grants, admin_user, &store).await?)
                 }
-                true => accounts.push(NewAccount::check(spec, (task, side), grants, admin_user, &store).await?),
-                false => {}
             }
         }
         let mut created = Vec::new();

@@ -76,9 +76,10 @@ impl Init {
 }
 
 pub(super) fn print_job(text: &str, is_json: bool) {
-    match is_json {
-        true => terminal::print_line(&json!({ "text": text }).to_string()),
-        false => terminal::print(text),
+    if is_json {
+        terminal::print_line(&json!({ "text": text }).to_string())
+    } else {
+        terminal::print(text)
     }
 }
 

@@ -149,7 +149,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 .unwrap_or_default()
                 .policy;
             let uses = if uses.is_empty() {
-                Vec::from_iter(before.uses().iter().copied())
+                before.uses().iter().copied().collect::<Vec<_>>()
             } else {
                 uses.clone()
             };
@@ -161,9 +161,12 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             let policy = SecretPolicy::new(uses, schemas);
             terminal::eprint_line(&format!("The secret allows {policy}."));
             let written = store.set(name, &endpoints, &certificates, &policy, password);
-            let written = written.and_then(|file| match client_files.is_empty() {
-                true => Ok(file),
-                false => store.set_client_certificate(name, &client_files),
+            let written = written.and_then(|file| {
+                if client_files.is_empty() {
+                    Ok(file)
+                } else {
+                    store.set_client_certificate(name, &client_files)
+                }
             });
             let file = written.map_err(|error| refuse(name, &error))?;
             print_result(name, &endpoints, &certificates, &file, is_json);

@@ -192,9 +192,10 @@ pub(crate) fn note_lines(notes: Vec<Finding>) -> Vec<CheckLine> {
 
 /// Parses a job file in either `peer` or DTLE format. Returns the job, and the options that have no effect.
 pub(crate) fn read_job(text: &str) -> Result<(JobSpec, Vec<Finding>), CommandError> {
-    let read = match dtle::is_nomad_job(text) {
-        true => dtle::import(text, None).map(|job| (job.spec, job.notes)),
-        false => parse_job(text).map(|spec| (spec, Vec::new())),
+    let read = if dtle::is_nomad_job(text) {
+        dtle::import(text, None).map(|job| (job.spec, job.notes))
+    } else {
+        parse_job(text).map(|spec| (spec, Vec::new()))
     };
     read.map_err(CommandError::invalid)
 }

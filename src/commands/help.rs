@@ -50,9 +50,10 @@ fn synopsis(name: &str, command: &Command, file: &str) -> String {
         } else {
             ""
         };
-        let _ = match argument.is_required_set() {
-            true => write!(form, " {name}{more}"),
-            false => write!(form, " [{name}]"),
+        let _ = if argument.is_required_set() {
+            write!(form, " {name}{more}")
+        } else {
+            write!(form, " [{name}]")
         };
     }
     for option in command.get_opts().filter(|option| option.is_required_set()) {

@@ -184,14 +184,14 @@ fn openapi_matches_served_routes() {
     let others = ["GET /metrics", "GET /v1/health", "GET /v1/ready"].map(str::to_owned);
     let routes = Command::routes().into_iter();
     let routes = routes.map(|(route, _)| format!("{} {}", route.method, route.path));
-    let served = BTreeSet::from_iter(routes.chain(others));
+    let served: BTreeSet<_> = routes.chain(others).collect();
     let openapi: Value = serde_json::from_str(OPENAPI).expect("JSON");
     let mut described = BTreeSet::new();
     for (path, item) in openapi["paths"].as_object().expect("paths") {
         let methods = item.as_object().expect(path).keys();
         described.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
     }
-    let differing = Vec::from_iter(served.symmetric_difference(&described));
+    let differing: Vec<_> = served.symmetric_difference(&described).collect();
     assert!(differing.is_empty(), "update docs/reference/openapi.json: {differing:?}");
 }
 

@@ -70,7 +70,7 @@ pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Findi
     // certificate that is pinned in one of their jobs.
     let is_admin = peer.caller().has_role(Role::Admin);
     let known = if is_admin {
-        Vec::from_iter(old.clone())
+        old.clone().into_iter().collect::<Vec<_>>()
     } else {
         jobs_of(peer, &spec.name)
     };
@@ -97,7 +97,7 @@ pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Findi
     }
     if let Some(old) = &old {
         let merged = old.selection.rules.iter().filter(|rule| rule.merge);
-        merge_rules(spec, &Vec::from_iter(merged.map(|rule| rule.which.clone())));
+        merge_rules(spec, &merged.map(|rule| rule.which.clone()).collect::<Vec<_>>());
     }
     if is_admin {
         notes.extend(merge_shared_tables(peer, spec).await);
@@ -171,16 +171,15 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
 /// requires this setting on the later job. The setting restricts `verify` and `TRUNCATE`, so it is added only where needed.
 async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Finding> {
     let is_neighbour = |other: &JobSpec| other.name != spec.name && share_target(spec, other);
-    let neighbours = Vec::from_iter(jobs_of(peer, &spec.name).into_iter().filter(is_neighbour));
+    let neighbours: Vec<_> = jobs_of(peer, &spec.name).into_iter().filter(is_neighbour).collect();
     if !neighbours.iter().any(|other| other.imported.is_some()) || spec.sink.as_mysql()?.existing_table == ExistingTable::Drop {
         return None;
     }
     let mut own = planned_tables(peer.me(), spec).await.own;
-    let awaited = Vec::from_iter(
-        JobTableInfo::named(spec)
-            .into_iter()
-            .filter(|named| own.iter().all(|table| table.source != named.source)),
-    );
+    let awaited: Vec<_> = JobTableInfo::named(spec)
+        .into_iter()
+        .filter(|named| own.iter().all(|table| table.source != named.source))
+        .collect();
     own.extend(awaited);
     let writers = writers_of_cluster(peer.jobs(), spec, &own).await;
     // Do not merge with a job that was purged through Nomad's API, or with a job that reads the same source table. Such a job has
@@ -197,7 +196,7 @@ async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Fi
             && rivals.all(|job| neighbours.iter().any(|other| other.name.0 == job && is_partner(table, other)))
     });
     let rule_of = |table: &JobTableInfo| Some(choose_one(&spec.tables, &spec.selection, &table.source)?.rule?.which);
-    let shared = Vec::from_iter(own.iter().filter_map(rule_of));
+    let shared: Vec<_> = own.iter().filter_map(rule_of).collect();
     merge_rules(spec, &shared);
     let found = format!(
         "another DTLE job also writes to {}, so this job has merge = true. `peer verify` skips shared tables, and a TRUNCATE or \

@@ -211,7 +211,7 @@ fn may_share_tables(spec: &JobSpec, other: &JobSpec) -> bool {
             (NamePattern::Exact(_), Some(NamePattern::Exact(_)))
         )
     };
-    let theirs = Vec::from_iter(rules_of(&other.tables, &other.selection).iter().map(schema));
+    let theirs: Vec<_> = rules_of(&other.tables, &other.selection).iter().map(schema).collect();
     let rules = rules_of(&spec.tables, &spec.selection);
     spec.sink.as_mysql().is_some()
         && rules

@@ -42,7 +42,7 @@ pub(crate) fn write_wrapped(text: &mut String, label: &str, words: &str, width: 
 
 /// Adds a labelled list of names, or `none`.
 pub(crate) fn write_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
-    let list = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
+    let list = names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     write_wrapped(text, label, if list.is_empty() { "none" } else { &list }, width);
 }
 

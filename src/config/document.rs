@@ -272,7 +272,7 @@ impl<'t, 'a> Section<'t, 'a> {
 
     /// Reads a keyword, and returns the value that `choices` maps it to.
     pub(crate) fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> Option<T> {
-        let found = self.word(key, &Vec::from_iter(choices.iter().map(|(word, _)| *word)), faults)?;
+        let found = self.word(key, &choices.iter().map(|(word, _)| *word).collect::<Vec<_>>(), faults)?;
         lookup_choice(&found.value, choices)
     }
 

@@ -107,9 +107,10 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let constraints = constraints(root, faults);
     let preferences = preferences(root, faults);
     let source = source(root, faults);
-    let mut sink = match job_kafka::is_kafka(root) {
-        true => job_kafka::sink(root, name.as_ref().map_or("job", |name| &name.0), faults),
-        false => mysql_sink(root, faults),
+    let mut sink = if job_kafka::is_kafka(root) {
+        job_kafka::sink(root, name.as_ref().map_or("job", |name| &name.0), faults)
+    } else {
+        mysql_sink(root, faults)
     };
     let (skip, skipped_ddl) = job_tables::skipped(root, faults);
     let skips_ddl = !skipped_ddl.is_empty();

@@ -301,7 +301,10 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
             (None, Some(ddl_kind)) => definitions.push((ddl_kind, kind)),
             (None, None) => {
                 let skippable = DdlKind::ALL.into_iter().filter(|(_, kind)| kind.can_be_skipped());
-                let words = Vec::from_iter(skippable.map(|(word, _)| format!("ddl.{word}"))).join(", ");
+                let words = skippable
+                    .map(|(word, _)| format!("ddl.{word}"))
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 let expected = format!("dml.insert, dml.update, dml.delete, {words}");
                 faults.wrong_text(&kind, &expected, "skip = [\"dml.delete\"]");
             }

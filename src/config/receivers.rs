@@ -193,9 +193,10 @@ impl Reader<'_, '_, '_> {
                 "use https, smtps or smtp+starttls",
             );
         }
-        Some(match url.scheme().starts_with("http") {
-            true => ReceiverChannel::Http(server, self.webhook(&url)),
-            false => ReceiverChannel::Mail(server, self.mail()?),
+        Some(if url.scheme().starts_with("http") {
+            ReceiverChannel::Http(server, self.webhook(&url))
+        } else {
+            ReceiverChannel::Mail(server, self.mail()?)
         })
     }
 

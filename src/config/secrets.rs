@@ -237,13 +237,12 @@ impl SecretStore {
         let endpoints: Vec<String> = listed("_FOR").split(',').map(|one| one.trim().to_owned()).collect();
         if allows_endpoint(&endpoints, endpoint) {
             let words = |suffix| {
-                Vec::from_iter(
-                    listed(suffix)
-                        .split(',')
-                        .map(str::trim)
-                        .filter(|word| !word.is_empty())
-                        .map(str::to_owned),
-                )
+                listed(suffix)
+                    .split(',')
+                    .map(str::trim)
+                    .filter(|word| !word.is_empty())
+                    .map(str::to_owned)
+                    .collect::<Vec<_>>()
             };
             let uses: Result<Vec<SecretUse>, String> = words("_USES").iter().map(|word| word.parse()).collect();
             let uses = uses.map_err(|fix| {
@@ -256,7 +255,12 @@ impl SecretStore {
             Ok(KnownPassword {
                 policy: SecretPolicy::new(uses, AllowedSchemas::new(words("_SCHEMAS"))),
                 text: password,
-                client_identity: read_pem(&Vec::from_iter(words("_CLIENT_CERTIFICATE").into_iter().map(PathBuf::from)))?,
+                client_identity: read_pem(
+                    &words("_CLIENT_CERTIFICATE")
+                        .into_iter()
+                        .map(PathBuf::from)
+                        .collect::<Vec<_>>(),
+                )?,
                 certificates: listed("_CERTIFICATE")
                     .split(',')
                     .filter_map(|one| fingerprint(one.trim()))

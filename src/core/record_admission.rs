@@ -62,9 +62,10 @@ pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
         is_valid::<CutoverProceed>,
         is_valid::<SourceBreach>,
     ];
-    match registers.iter().all(|is_valid| is_valid(&record, limit)) {
-        true => Ok(record),
-        false => Err(format!("a register of job `{}` is malformed", record.name)),
+    if registers.iter().all(|is_valid| is_valid(&record, limit)) {
+        Ok(record)
+    } else {
+        Err(format!("a register of job `{}` is malformed", record.name))
     }
 }
 

@@ -97,7 +97,7 @@ impl ClusterSnapshot {
         self.records
             .retain(|record| DatabaseGroup::of(record).is_some() || record.name.is_valid() && is_wanted(&record.name));
         (self.tokens, self.revocations) = Default::default();
-        let names = Vec::from_iter(self.records.iter().map(|record| format!("{:.57}", record.name.0)));
+        let names: Vec<_> = self.records.iter().map(|record| format!("{:.57}", record.name.0)).collect();
         self.secrets.retain(|secret| {
             secret
                 .rsplit_once('-')

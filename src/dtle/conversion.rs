@@ -31,9 +31,10 @@ impl Conversion {
 
     /// Reports an option that has no effect.
     pub(super) fn ignore(&mut self, line: usize, option: &str, reason: &str) {
-        match self.ignored.len() < FINDINGS_MAX {
-            true => self.ignored.push((line, option.to_owned(), reason.to_owned())),
-            false => self.refuse(line, option, reason, "remove the options that have no effect"),
+        if self.ignored.len() < FINDINGS_MAX {
+            self.ignored.push((line, option.to_owned(), reason.to_owned()))
+        } else {
+            self.refuse(line, option, reason, "remove the options that have no effect")
         }
     }
 
@@ -91,8 +92,9 @@ impl Conversion {
 }
 
 fn option_at(option: &str, line: usize, cites_lines: bool) -> String {
-    match cites_lines {
-        true => format!("`{option}` at line {line}"),
-        false => format!("`{option}`"),
+    if cites_lines {
+        format!("`{option}` at line {line}")
+    } else {
+        format!("`{option}`")
     }
 }

@@ -68,9 +68,12 @@ impl DocumentNode {
 
     /// Returns the value without nulls, and with passwords redacted.
     pub(super) fn to_redacted_json(&self) -> Value {
-        let field = |(key, node): &(String, Self)| match key.eq_ignore_ascii_case("password") && !node.is_zero() {
-            true => (key.clone(), REDACTED.into()),
-            false => (key.clone(), node.to_redacted_json()),
+        let field = |(key, node): &(String, Self)| {
+            if key.eq_ignore_ascii_case("password") && !node.is_zero() {
+                (key.clone(), REDACTED.into())
+            } else {
+                (key.clone(), node.to_redacted_json())
+            }
         };
         match &self.content {
             NodeContent::Scalar(value) => value.clone(),
@@ -140,11 +143,11 @@ impl<'a> Fields<'a> {
     /// Reads a key. The key may appear more than once with the same value, because older DTLE files repeat options in both tasks.
     pub(super) fn node(&mut self, key: &'static str, conversion: &mut Conversion) -> Option<&'a DocumentNode> {
         self.known.push(key);
-        let found = Vec::from_iter(
-            self.unread
-                .extract_if(.., |(name, _)| name.eq_ignore_ascii_case(key))
-                .map(|(_, node)| node),
-        );
+        let found: Vec<_> = self
+            .unread
+            .extract_if(.., |(name, _)| name.eq_ignore_ascii_case(key))
+            .map(|(_, node)| node)
+            .collect();
         let (first, others) = found.split_first()?;
         if let Some(other) = others.get(1).or(others.first().filter(|other| !is_same(other, first))) {
             conversion.refuse(

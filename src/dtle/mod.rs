@@ -93,9 +93,10 @@ fn with_key_note(mut faults: Faults) -> Faults {
 }
 
 fn read(text: &str) -> Result<DocumentNode, Fault> {
-    match is_json(text) {
-        true => document::read_json(strip_bom(text)),
-        false => hcl::read(strip_bom(text)),
+    if is_json(text) {
+        document::read_json(strip_bom(text))
+    } else {
+        hcl::read(strip_bom(text))
     }
 }
 

@@ -240,7 +240,11 @@ fn mysql_sink(target: Option<Fields<'_>>, makes_copy: bool, options: &mut Fields
 }
 
 fn kafka_sink(mut kafka: Fields<'_>, options: &mut Fields<'_>, conversion: &mut Conversion) {
-    let brokers = Vec::from_iter(kafka.texts("Brokers", conversion).into_iter().map(|broker| broker.value));
+    let brokers: Vec<_> = kafka
+        .texts("Brokers", conversion)
+        .into_iter()
+        .map(|broker| broker.value)
+        .collect();
     let (topic, per_table) = (
         kafka.text("Topic", conversion),
         kafka.flag("TopicWithSchemaTable", conversion),

@@ -147,13 +147,13 @@ pub(super) fn convert_job<'a>(job: &mut Fields<'a>, conversion: &mut Conversion)
         conversion
             .file
             .at(first.line)
-            .key("datacenters", Vec::from_iter(datacenters.iter().map(|name| &name.value)));
+            .key("datacenters", datacenters.iter().map(|name| &name.value).collect::<Vec<_>>());
     }
     let mut rules = PlacementRules::default();
     rules.read(job, conversion);
     rules.write("", &mut conversion.file);
     let mut policies = Policies {
-        reschedule: Vec::from_iter(job.block("Reschedule", conversion)),
+        reschedule: job.block("Reschedule", conversion).into_iter().collect(),
         restart: Vec::new(),
     };
     let (mut source, mut sink) = (None, None);

@@ -134,14 +134,14 @@ fn rule(mut table: Fields<'_>, new_schema: Option<&str>, conversion: &mut Conver
             .comment("Unlike in DTLE, this column list must include the table's key.");
         conversion
             .file
-            .key("columns", Vec::from_iter(from.iter().map(|column| &column.value)));
+            .key("columns", from.iter().map(|column| &column.value).collect::<Vec<_>>());
     }
-    let columns = BTreeMap::from_iter(
-        from.iter()
-            .zip(&to)
-            .map(|(old, new)| (&old.value, &new.value))
-            .filter(|(old, new)| old != new),
-    );
+    let columns: BTreeMap<_, _> = from
+        .iter()
+        .zip(&to)
+        .map(|(old, new)| (&old.value, &new.value))
+        .filter(|(old, new)| old != new)
+        .collect();
     let is_renamed = new_schema.is_some() || new_name.is_some() || !columns.is_empty();
     let to = json!({ "schema": new_schema, "table": new_name, "columns": Some(columns).filter(|columns| !columns.is_empty()) });
     conversion.file.at(table.line).key_if("to", to, is_renamed);

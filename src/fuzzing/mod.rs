@@ -49,7 +49,7 @@ mod tests {
         let to = input.len().min(from + random.random_range(0..6));
         let replacement = match random.random_range(0..4) {
             0 => Vec::new(),
-            1 => Vec::from_iter((from..to).map(|_| random.random::<u8>())),
+            1 => (from..to).map(|_| random.random::<u8>()).collect::<Vec<_>>(),
             2 => input[random.random_range(0..=from)..from].to_vec(),
             _ => WORDS.choose(random).unwrap().to_vec(),
         };
@@ -60,7 +60,7 @@ mod tests {
     fn mutated_seeds_never_panic() {
         for (name, target) in TARGETS {
             let files = std::fs::read_dir(format!("{}/fuzz/seeds/{name}", env!("CARGO_MANIFEST_DIR"))).expect(name);
-            let mut seeds = Vec::from_iter(files.map(|file| std::fs::read(file.unwrap().path()).unwrap()));
+            let mut seeds: Vec<_> = files.map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
             seeds.sort();
             let mut random = StdRng::seed_from_u64(1);
             for _ in 0..if name == "server" { 500 } else { 5000 } {

@@ -103,7 +103,7 @@ pub(super) fn tokens(data: &[u8]) {
     };
     let mut own = TokenTable::default();
     own.merge(theirs.clone(), 0);
-    for name in Vec::from_iter(own.active().map(|(name, _)| name.to_owned())) {
+    for name in own.active().map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
         let _ = own.remove(&name, "", "");
     }
     own.merge(theirs, 0);

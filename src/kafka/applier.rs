@@ -442,7 +442,10 @@ impl<'a> KafkaApplier<'a> {
     ) -> Result<(), KafkaError> {
         let (before, source) = (self.owner.progress(), RecordSource::from_schema_change(ddl, now_us()));
         let concerned = affected_tables(ddl, before, next);
-        let tables = Vec::from_iter(concerned.iter().map(|(before, after)| (before.as_ref(), after.as_ref())));
+        let tables: Vec<_> = concerned
+            .iter()
+            .map(|(before, after)| (before.as_ref(), after.as_ref()))
+            .collect();
         let of_table = tables
             .iter()
             .find_map(|(before, after)| after.or(*before))

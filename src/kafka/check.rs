@@ -85,7 +85,7 @@ impl ClusterCheck<'_> {
         ));
         let encoder = Encoder::new(
             &self.sink.records,
-            &Vec::from_iter(source.tables.iter().map(TableFacts::on_target)),
+            &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),
         );
         let encoder = self.note(encoder.map_err(KafkaError::from))?;
         for (table, found, fix) in encoder.warnings() {

@@ -109,7 +109,7 @@ impl MetaWriter {
 /// Starts a producer and ends any hanging transactions, so that its markers cannot commit or abort its predecessors' records
 /// (docs/algorithms/kafka.md#hanging).
 async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<KafkaProducer, KafkaError> {
-    let topics = Vec::from_iter(seen.partitions().into_keys().chain([sink.meta_topic.clone()]));
+    let topics: Vec<_> = seen.partitions().into_keys().chain([sink.meta_topic.clone()]).collect();
     // Starting a producer erases the last transaction's outcome, which is needed to repair a hanging transaction. So first wait
     // until every partition has a leader and can be repaired.
     client.await_leaders(&topics).await?;
@@ -143,7 +143,10 @@ async fn repeat_markers(producer: &mut KafkaProducer, hanging: &[HangingTransact
             "Kafka has lost the marker of a transaction, so the marker is being written again"
         );
     }
-    let partitions = Vec::from_iter(hanging.iter().map(|each| (Arc::from(each.topic.as_str()), each.partition)));
+    let partitions: Vec<_> = hanging
+        .iter()
+        .map(|each| (Arc::from(each.topic.as_str()), each.partition))
+        .collect();
     producer.add_partitions(&partitions).await?;
     if is_commit {
         producer.commit().await?;

@@ -104,13 +104,16 @@ impl OwnershipStore for KafkaOwnership {
             .map(|(fence, _)| (fence.job(), fence.row(now_ms())));
         let earlier =
             found.filter(|(job, row)| job.incarnation < request.job.incarnation && row.cluster_id == request.cluster_id);
-        Ok(Vec::from_iter(earlier.map(|(job, row)| (job, row.instance))))
+        Ok(earlier.map(|(job, row)| (job, row.instance)).into_iter().collect::<Vec<_>>())
     }
 
     async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, KafkaError> {
-        let change = |fence: &FenceRecord| match fence.belongs_to(request) {
-            true => Ok(Some(fence.fenced_out(request))),
-            false => fence.require_free_for(request).map(|()| None),
+        let change = |fence: &FenceRecord| {
+            if fence.belongs_to(request) {
+                Ok(Some(fence.fenced_out(request)))
+            } else {
+                fence.require_free_for(request).map(|()| None)
+            }
         };
         self.replace(&request.job, &change).await
     }

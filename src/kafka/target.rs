@@ -61,9 +61,10 @@ impl Sink for KafkaTarget {
     async fn diagnose(spec: &KafkaSink, _: &JobId, meter: &SinkMeter) -> Infallible {
         loop {
             tokio::time::sleep(DIAGNOSE_INTERVAL).await;
-            let deleted = match meter.is_waiting_for_target() && !spec.is_stdout {
-                true => deleted_topic(spec).await.ok().flatten(),
-                false => None,
+            let deleted = if meter.is_waiting_for_target() && !spec.is_stdout {
+                deleted_topic(spec).await.ok().flatten()
+            } else {
+                None
             };
             let cause = deleted.map(|topic| format!("the topic `{topic}` has been deleted from the Kafka cluster").into());
             meter.set_cause(StallSource::Target, cause);
@@ -153,7 +154,11 @@ const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(2);
 /// Returns a topic that the job has written to and that no longer exists.
 async fn deleted_topic(sink: &KafkaSink) -> Result<Option<String>, KafkaError> {
     let client = connect(sink).await?;
-    let mut written = Vec::from_iter(super::meta_topic::read(&client, sink).await?.partitions().into_keys());
+    let mut written: Vec<_> = super::meta_topic::read(&client, sink)
+        .await?
+        .partitions()
+        .into_keys()
+        .collect();
     written.push(sink.meta_topic.clone());
     let found = client.describe_topics(&written).await?;
     Ok(written.into_iter().find(|topic| !found.contains_key(topic)))

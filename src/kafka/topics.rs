@@ -136,7 +136,7 @@ pub(super) async fn describe(
     topics: &[NeededTopic<'_>],
 ) -> Result<BTreeMap<String, TopicFacts>, KafkaError> {
     Ok(client
-        .describe_topics(&Vec::from_iter(topics.iter().map(|topic| topic.name().to_owned())))
+        .describe_topics(&topics.iter().map(|topic| topic.name().to_owned()).collect::<Vec<_>>())
         .await?)
 }
 

@@ -65,9 +65,12 @@ pub async fn prepare(session: &mut Session) -> Result<(), Error> {
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON
 /// column. The query must not give the table an alias. For many rows, `select_rows` is faster.
 pub fn select_list(table: &TableSchema, flavor: Flavor) -> String {
-    let types = |document: &str| match flavor.has_json_table() {
-        true => types_of_any_size(document),
-        false => type_codes_by_index(&scalars(document)),
+    let types = |document: &str| {
+        if flavor.has_json_table() {
+            types_of_any_size(document)
+        } else {
+            type_codes_by_index(&scalars(document))
+        }
     };
     expressions(table, flavor, types).join(", ")
 }
@@ -126,7 +129,9 @@ fn scalars(document: &str) -> String {
 fn type_codes_by_index(array: &str) -> String {
     let (mut from, mut conditions, mut index) = (Vec::new(), Vec::new(), "0".to_owned());
     for level in (0..5).rev() {
-        let digits = Vec::from_iter((0..32_u64).map(|digit| format!("SELECT {} AS n", digit << (5 * level))));
+        let digits: Vec<_> = (0..32_u64)
+            .map(|digit| format!("SELECT {} AS n", digit << (5 * level)))
+            .collect();
         from.push(format!("({}) d{level}", digits.join(" UNION ALL ")));
         index = format!("{index} + d{level}.n");
         conditions.push(format!("{index} < JSON_LENGTH({array})"));
@@ -168,9 +173,10 @@ fn types_of_any_size(document: &str) -> String {
 /// Returns a query for the type letters of a document's scalars, in text order. `$**[0]` matches each scalar once, because a
 /// scalar counts as an array that contains itself. It also matches objects, which get no letter.
 pub(crate) fn json_types(document: &str, flavor: Flavor) -> String {
-    match flavor.has_json_table() {
-        true => type_codes_at(document, "$**[0]"),
-        false => type_codes_by_index(&scalars(document)),
+    if flavor.has_json_table() {
+        type_codes_at(document, "$**[0]")
+    } else {
+        type_codes_by_index(&scalars(document))
     }
 }
 

@@ -91,9 +91,10 @@ pub(crate) fn permit_use(database: &DatabaseSpec, wanted: SecretUse) -> Result<O
         return Ok(None);
     };
     let policy = find(&group_primaries::resolve(database)?, name)?.policy;
-    match policy.uses().contains(&wanted) {
-        true => Ok(Some(policy)),
-        false => Err(forbidden(database, wanted.to_string(), format!("--use {wanted}"))),
+    if policy.uses().contains(&wanted) {
+        Ok(Some(policy))
+    } else {
+        Err(forbidden(database, wanted.to_string(), format!("--use {wanted}")))
     }
 }
 

@@ -162,12 +162,12 @@ impl Session {
         let found = self
             .globals(&["datadir", "hostname", "port", "server_id", "server_uid"])
             .await?;
-        Ok(uuid_of(Vec::from_iter(found.into_values()).join("\n").as_bytes()))
+        Ok(uuid_of(found.into_values().collect::<Vec<_>>().join("\n").as_bytes()))
     }
 
     /// Returns the values of the named global variables, omitting any that the server lacks.
     pub(crate) async fn globals(&mut self, names: &[&str]) -> Result<BTreeMap<String, String>, Error> {
-        let names = Vec::from_iter(names.iter().map(|name| quote::text(name))).join(", ");
+        let names = names.iter().map(|name| quote::text(name)).collect::<Vec<_>>().join(", ");
         let found = self
             .rows::<(String, String)>(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"))
             .await?;

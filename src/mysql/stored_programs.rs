@@ -127,7 +127,13 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
     if let Some(table) = object.table.as_ref().filter(|_| !creates(object, &statement)) {
         statement = with_standard_head(&statement, &object.name, &table.table).unwrap_or(statement);
     }
-    let portable = |value: String| Vec::from_iter(value.split(',').filter(|mode| !REMOVED_MODES.contains(mode))).join(",");
+    let portable = |value: String| {
+        value
+            .split(',')
+            .filter(|mode| !REMOVED_MODES.contains(mode))
+            .collect::<Vec<_>>()
+            .join(",")
+    };
     let settings = SETTINGS
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), portable(text_of(&row, name)?))))

@@ -175,9 +175,10 @@ impl Listeners {
         let runner: Arc<dyn CommandRunner> = Arc::new(parts.handle.clone());
         let access = &config.access;
         let callers = LocalCallers::new(access.group.clone().map(|group| (group, access.group_role)));
-        let callers = match access.is_loopback_trusted {
-            true => callers,
-            false => callers.socket_only(),
+        let callers = if access.is_loopback_trusted {
+            callers
+        } else {
+            callers.socket_only()
         };
         let mut webs = vec![("http-listener", parts.listen_socket(self.http)?)];
         match socket::listen(config) {

@@ -23,7 +23,7 @@ fn golden_records() -> impl Iterator<Item = (&'static str, &'static str, JobReco
 
 #[test]
 fn golden_job_table_keeps_its_bytes_and_hashes() {
-    let records = Vec::from_iter(golden_records());
+    let records: Vec<_> = golden_records().collect();
     for (digest, json, record) in &records {
         assert_eq!(serde_json::to_string(record).expect("a record serializes"), *json);
         assert_eq!(hash(record), *digest, "{}", record.name);
@@ -46,8 +46,8 @@ fn golden_store_opens_with_its_identity_jobs_and_tokens() {
 
     let jobs = store.load_jobs::<JobRecord>().expect("the jobs load");
     let unclaimed = golden_records().filter_map(|(_, _, record)| record.claim.is_none().then_some(record));
-    assert_eq!(jobs.records, Vec::from_iter(unclaimed));
+    assert_eq!(jobs.records, unclaimed.collect::<Vec<_>>());
 
     let tokens = AccessStore::new(&store).tokens().expect("the tokens load");
-    assert_eq!(Vec::from_iter(tokens.active().map(|(name, _)| name)), ["ci"]);
+    assert_eq!(tokens.active().map(|(name, _)| name).collect::<Vec<_>>(), ["ci"]);
 }

@@ -54,7 +54,7 @@ impl ScrapeSamples {
     /// `values` has one value for each label of the series.
     pub(crate) fn add(&self, series: &ScrapeSeries, values: &[&str], sample: f64) {
         let pairs = series.labels.iter().zip(values);
-        let labels = Vec::from_iter(pairs.map(|(name, value)| Label::new(*name, (*value).to_owned())));
+        let labels: Vec<_> = pairs.map(|(name, value)| Label::new(*name, (*value).to_owned())).collect();
         metrics::with_local_recorder(&self.0, || gauge!(series.name, labels).set(sample));
     }
 

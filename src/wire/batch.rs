@@ -733,7 +733,7 @@ mod tests {
         };
         let before = row.clone();
         let mut changes = vec![update, partial, Change::Delete { table, before }];
-        let cascades = Vec::from_iter(changes.iter().cloned().map(Box::new).map(Change::Cascade));
+        let cascades: Vec<_> = changes.iter().cloned().map(Box::new).map(Change::Cascade).collect();
         changes.extend(cascades);
         changes.push(Change::Insert { table, after: row });
         changes

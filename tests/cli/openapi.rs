@@ -110,7 +110,10 @@ fn validate(openapi: &Value, schema: &Value, value: &Value, at: &str) -> Result<
         return Err(format!("{at} is not described"));
     }
     if let Some(forms) = schema["anyOf"].as_array() {
-        let errors = Vec::from_iter(forms.iter().filter_map(|form| validate(openapi, form, value, at).err()));
+        let errors: Vec<_> = forms
+            .iter()
+            .filter_map(|form| validate(openapi, form, value, at).err())
+            .collect();
         if errors.len() == forms.len() {
             return Err(errors.join("; "));
         }

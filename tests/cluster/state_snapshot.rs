@@ -14,7 +14,7 @@ use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::servers::servers;
 
 fn try_run(peer: &TestPeer, line: &str) -> Result<Value, String> {
-    peer.json(&Vec::from_iter(line.split(' ')))
+    peer.json(&line.split(' ').collect::<Vec<_>>())
 }
 
 fn run(peer: &TestPeer, line: &str) -> Value {
@@ -192,7 +192,7 @@ fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
     );
 
     let mut agent = standby
-        .command(&Vec::from_iter(mirror.split(' ')))
+        .command(&mirror.split(' ').collect::<Vec<_>>())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();

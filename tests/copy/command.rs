@@ -102,7 +102,7 @@ impl CopyUser {
 
 fn output_text(output: &Output) -> (Option<i32>, String) {
     let text = String::from_utf8_lossy(&[&output.stderr[..], &output.stdout[..]].concat()).into_owned();
-    (output.status.code(), Vec::from_iter(text.split_whitespace()).join(" "))
+    (output.status.code(), text.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 #[track_caller]
@@ -266,7 +266,7 @@ fn idle_source_needs_no_binlog_or_global_privilege() {
     let orders = records
         .filter(|record| record["table"] == "orders")
         .filter_map(|record| record["data"]["total"].as_f64());
-    assert_eq!(Vec::from_iter(orders), [2.5, 7.0], "{lines}");
+    assert_eq!(orders.collect::<Vec<_>>(), [2.5, 7.0], "{lines}");
 }
 
 #[test]

@@ -616,7 +616,10 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     println!("{} orders were acknowledged", acknowledged.len());
     assert!(!acknowledged.is_empty());
     assert_eq!(
-        Vec::from_iter(acknowledged.iter().filter(|order| !stored.contains(order))),
+        acknowledged
+            .iter()
+            .filter(|order| !stored.contains(order))
+            .collect::<Vec<_>>(),
         Vec::<&u64>::new()
     );
 }

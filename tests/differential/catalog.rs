@@ -70,8 +70,8 @@ impl Table {
     }
 
     fn parse_line(&mut self, line: &str) {
-        let names = Vec::from_iter(line.split('`').skip(1).step_by(2).map(str::to_owned));
-        match Vec::from_iter(line.split(' '))[..] {
+        let names: Vec<_> = line.split('`').skip(1).step_by(2).map(str::to_owned).collect();
+        match line.split(' ').collect::<Vec<_>>()[..] {
             [name, data_type, ..] if name.starts_with('`') => self.columns.push(Column {
                 name: names[0].clone(),
                 // MySQL 5.7 and MariaDB print a display width.

@@ -58,7 +58,7 @@ impl Consumer {
             self.statement = (sql.to_owned(), BTreeSet::from([table.clone()]));
         }
         let sql = sql.replace('`', "");
-        let words = Vec::from_iter(sql.split([' ', ',']).filter(|word| !word.is_empty()));
+        let words: Vec<_> = sql.split([' ', ',']).filter(|word| !word.is_empty()).collect();
         match words[..] {
             _ if kind == "TRUNCATE" => drop(self.tables.remove(&table)),
             ["DROP", "TABLE", ..] => drop(self.tables.remove(&table)),

@@ -54,7 +54,7 @@ impl Contents {
 
     /// Describes how `actual` differs. The description starts with its class: `tables`, `rows` or `definition`.
     pub fn difference(&self, actual: &Self) -> Option<String> {
-        let names = |contents: &Self| Vec::from_iter(contents.0.keys().cloned());
+        let names = |contents: &Self| contents.0.keys().cloned().collect::<Vec<_>>();
         if let Some(difference) = list_difference(&names(self), &names(actual)) {
             return Some(format!("tables: {difference}"));
         }
@@ -65,9 +65,10 @@ impl Contents {
         });
         rows.or_else(|| {
             pairs().find_map(|((name, expected), actual)| {
-                let difference = match is_same_dialect {
-                    true => list_difference(&expected.definition, &actual.definition)?,
-                    false => list_difference(&expected.outline, &actual.outline)?,
+                let difference = if is_same_dialect {
+                    list_difference(&expected.definition, &actual.definition)?
+                } else {
+                    list_difference(&expected.outline, &actual.outline)?
                 };
                 Some(format!("definition of {name}: {difference}"))
             })
@@ -106,7 +107,7 @@ fn normalized(definition: &str, dialect: Dialect) -> Vec<String> {
 
 fn list_difference<T: PartialEq + std::fmt::Debug>(expected: &[T], actual: &[T]) -> Option<String> {
     let only_in = |list: &[T], other: &[T]| {
-        let items = Vec::from_iter(list.iter().filter(|item| !other.contains(item)));
+        let items: Vec<_> = list.iter().filter(|item| !other.contains(item)).collect();
         format!("{} {:?}", items.len(), &items[..items.len().min(2)]).replace("Some", "")
     };
     if expected == actual {

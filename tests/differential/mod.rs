@@ -112,10 +112,12 @@ fn in_parallel<I, R: Send>(items: impl Iterator<Item = I> + Send, run: impl Fn(&
     let work = |number| {
         let mut worker = None;
         let results = std::iter::from_fn(next).map(|item| run(worker.get_or_insert_with(|| Worker::new(number)), item));
-        Vec::from_iter(results)
+        results.collect::<Vec<_>>()
     };
     std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..setting("WORKERS", 3)).map(|number| scope.spawn(move || work(number))));
+        let threads: Vec<_> = (0..setting("WORKERS", 3))
+            .map(|number| scope.spawn(move || work(number)))
+            .collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     })
 }

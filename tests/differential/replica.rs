@@ -22,11 +22,10 @@ pub static REPLICA: LazyLock<Server> = LazyLock::new(|| {
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::copy(Path::new(&SOURCE.data_folder()).join("../zone"), folder.join("zone")).unwrap();
     let replica = session::start(Role::Target, (!*USES_GTIDS).then(|| SOURCE.series()).as_deref(), "replica");
-    let start = match *USES_GTIDS {
-        true => "SOURCE_AUTO_POSITION = 1; ",
-        false => {
-            "SOURCE_LOG_FILE = 'binlog.000001', SOURCE_LOG_POS = 4 /*M! , SOURCE_SSL = 0 */; SET GLOBAL REPLICA_PARALLEL_WORKERS = 0; "
-        }
+    let start = if *USES_GTIDS {
+        "SOURCE_AUTO_POSITION = 1; "
+    } else {
+        "SOURCE_LOG_FILE = 'binlog.000001', SOURCE_LOG_POS = 4 /*M! , SOURCE_SSL = 0 */; SET GLOBAL REPLICA_PARALLEL_WORKERS = 0; "
     };
     let mut session = Session::open(replica);
     let sql = format!(

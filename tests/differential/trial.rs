@@ -174,7 +174,11 @@ impl Trial<'_> {
     pub fn schemas(&self, on_target: bool) -> Vec<(&'static str, String)> {
         let options = self.script.options;
         let suffix = if on_target && options.renamed { "_dr" } else { "" };
-        Vec::from_iter(options.schemas().iter().map(|name| (*name, self.expand(name) + suffix)))
+        options
+            .schemas()
+            .iter()
+            .map(|name| (*name, self.expand(name) + suffix))
+            .collect()
     }
 
     /// Runs a statement as a new step. Returns whether the source accepted it.
@@ -208,9 +212,10 @@ impl Trial<'_> {
 
     fn execute(&mut self, sql: &str) -> bool {
         let sql = self.expand(sql);
-        let bytes = match self.is_latin1 {
-            true => sql.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect(),
-            false => sql.clone().into_bytes(),
+        let bytes = if self.is_latin1 {
+            sql.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect()
+        } else {
+            sql.clone().into_bytes()
         };
         if let Some(charset) = sql.strip_prefix("SET NAMES ") {
             self.is_latin1 = charset.starts_with("latin1");
@@ -271,13 +276,14 @@ impl Trial<'_> {
 
     fn job_file(&self) -> String {
         let end = |server, user| accounts::login(server, user) + &format!("host = \"127.0.0.1\"\nport = {}\n", server.port);
-        let sink = match self.script.options.kafka {
-            true => format!(
+        let sink = if self.script.options.kafka {
+            format!(
                 "kind = \"kafka\"\nbrokers = [\"{}\"]\nformat = \"canal-json\"\ncanal.enum_as = \"label\"\n\
                  topic = \"{{prefix}}.rows\"\ntopics.partitions = 1\n",
                 BROKER.address()
-            ),
-            false => end(*TARGET, accounts::TARGET) + &format!("meta_schema = \"{}\"\n", self.worker.meta_schema),
+            )
+        } else {
+            end(*TARGET, accounts::TARGET) + &format!("meta_schema = \"{}\"\n", self.worker.meta_schema)
         };
         let (job, source) = (&self.job, end(*SOURCE, accounts::SOURCE));
         let mut text =

@@ -190,7 +190,7 @@ fn delivery_is_exactly_once_despite_broker_restarts_and_timeouts() {
 fn job_survives_the_loss_of_one_of_three_brokers() {
     let brokers = Broker::three("three");
     let mut cluster = TestCluster::builder("three").kafka(brokers[0].clone()).build();
-    cluster.job.sink = format!("brokers = {:?}", Vec::from_iter(brokers.iter().map(Broker::address)));
+    cluster.job.sink = format!("brokers = {:?}", brokers.iter().map(Broker::address).collect::<Vec<_>>());
     cluster.start_kafka_job("topics.partitions = 3\ntopics.replication = 3");
     under_load(&mut cluster, |cluster| {
         for broker in brokers.iter().cycle().take(kills().div_ceil(4)) {
@@ -312,7 +312,10 @@ fn transaction_longer_than_the_timeout_resumes_midway() {
         Some(cluster.read_topic("{}.transaction")).filter(|records| records.len() > 1)
     });
     assert_eq!(
-        Vec::from_iter(borders.iter().map(|record| record.value["event_count"].as_u64())),
+        borders
+            .iter()
+            .map(|record| record.value["event_count"].as_u64())
+            .collect::<Vec<_>>(),
         [None, Some(20_000)]
     );
 }
@@ -407,7 +410,7 @@ fn resynced_table_still_publishes_its_deletes() {
         .records("t", 6)
         .into_iter()
         .map(|record| format!("{}{}", record.value["op"].as_str().unwrap(), record.key["id"]));
-    assert_eq!(Vec::from_iter(operations), ["r1", "r2", "r3", "d2", "r1", "r3"]);
+    assert_eq!(operations.collect::<Vec<_>>(), ["r1", "r2", "r3", "d2", "r1", "r3"]);
 }
 
 #[test]

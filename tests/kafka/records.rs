@@ -98,17 +98,20 @@ fn related_rows_stay_ordered_in_one_partition() {
             .all(|record| record.key.is_null() && record.partition == bag[0].partition)
     );
     let places = |table| {
-        Vec::from_iter(
-            cluster
-                .records(table, 20)
-                .iter()
-                .map(|record| (record.partition, record.key["id"].as_u64())),
-        )
+        cluster
+            .records(table, 20)
+            .iter()
+            .map(|record| (record.partition, record.key["id"].as_u64()))
+            .collect::<Vec<_>>()
     };
     let of_parents = places("t");
     assert!(of_parents.is_sorted());
     assert_eq!(
-        BTreeSet::from_iter(of_parents.iter().map(|(partition, _)| partition)).len(),
+        of_parents
+            .iter()
+            .map(|(partition, _)| partition)
+            .collect::<BTreeSet<_>>()
+            .len(),
         4
     );
     assert_eq!(places("line"), of_parents);

@@ -73,7 +73,7 @@ fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
         .into_iter()
         .filter(|record| record.value["ddl"] == "ALTER TABLE m ADD a INT FIRST");
     let columns = published.map(|record| record.value["tableChanges"][0]["table"]["columns"].as_array().unwrap().len());
-    assert_eq!(Vec::from_iter(columns), [2]);
+    assert_eq!(columns.collect::<Vec<_>>(), [2]);
 }
 
 fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
@@ -84,7 +84,7 @@ fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
     let error = cluster.await_error("PEER1510");
     assert!(cluster.read_topic("{}.{}.t").is_empty());
     let command = error["fix"].as_str().unwrap().split('`').nth(1).unwrap().replace("JOB", "{}");
-    cluster.try_cli(&Vec::from_iter(command.split(' ').skip(1))).unwrap();
+    cluster.try_cli(&command.split(' ').skip(1).collect::<Vec<_>>()).unwrap();
     cluster.job_command("restart");
     cluster.await_state("streaming");
     assert_eq!(summarize(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);

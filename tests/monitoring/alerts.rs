@@ -71,7 +71,7 @@ impl ConfigFolder {
 }
 
 fn ask(peer: &TestPeer, line: &str) -> Value {
-    peer.json(&Vec::from_iter(line.split(' '))).unwrap()
+    peer.json(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
 fn body(request: &str) -> Value {
@@ -238,7 +238,7 @@ fn token_sees_and_mutes_only_its_jobs() {
     let peer = cluster.peers.any();
     let [own, other] = ["muted", "other"].map(|job| peer.cli(&["token", "add", job, "--role", "operator", "--jobs", job]).stdout);
     let with = |token: &[u8], line: &str| {
-        let mut command = peer.command(&Vec::from_iter(line.split(' ')));
+        let mut command = peer.command(&line.split(' ').collect::<Vec<_>>());
         let output = command
             .env("PEER_TOKEN", String::from_utf8_lossy(token).trim())
             .output()

@@ -111,7 +111,10 @@ fn every_pipeline_stage_updates_its_metrics() {
     until("the lag of a job that stands still rises", Duration::from_secs(20), || {
         (scrape(peer)[&format!("peer_applier_lag_seconds{{{sink}}}")] > 2.0).then_some(())
     });
-    let states = Vec::from_iter(scrape(peer).into_keys().filter(|series| series.starts_with("peer_job_state")));
+    let states: Vec<_> = scrape(peer)
+        .into_keys()
+        .filter(|series| series.starts_with("peer_job_state"))
+        .collect();
     assert_eq!(states, [format!("peer_job_state{{{job},state=\"paused\"}}")]);
 }
 
@@ -172,10 +175,12 @@ fn documented_prometheus_configuration_scrapes_and_alerts() {
         .arg(cluster.peers.key_file());
     let ca = export.output().unwrap().stdout;
     let blocks = include_str!("../../docs/monitoring/README.md").split("```yaml\n").skip(1);
-    let blocks = Vec::from_iter(blocks.map(|rest| rest.split("```").next().unwrap()));
+    let blocks: Vec<_> = blocks.map(|rest| rest.split("```").next().unwrap()).collect();
     assert_eq!(blocks.len(), cluster.peers.members.len());
     let pairs = blocks.iter().zip(&cluster.peers.members);
-    let servers = Vec::from_iter(pairs.map(|(block, peer)| Prometheus::start(block, peer, &token, &ca)));
+    let servers: Vec<_> = pairs
+        .map(|(block, peer)| Prometheus::start(block, peer, &token, &ca))
+        .collect();
 
     cluster.job.sink_site = Some("nowhere");
     cluster.submit_unchecked();
@@ -205,7 +210,7 @@ fn documented_prometheus_configuration_scrapes_and_alerts() {
 #[test]
 fn rules_and_dashboard_use_only_existing_metrics() {
     let pattern = Regex::new("peer_[a-z_]+").unwrap();
-    let named = |text: &'static str| BTreeSet::from_iter(pattern.find_iter(text).map(|name| name.as_str()));
+    let named = |text: &'static str| pattern.find_iter(text).map(|name| name.as_str()).collect::<BTreeSet<_>>();
     let counters = COUNTERS.iter().map(|series| series.name);
     let mut catalogue: BTreeSet<&str> = counters.chain(GAUGES.iter().map(|series| series.name)).collect();
     catalogue.extend(SCRAPE_GAUGES.iter().map(|series| series.name));

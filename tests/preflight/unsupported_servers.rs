@@ -67,10 +67,7 @@ async fn serve(mut stream: TcpStream, version: &'static str, has_uuid: bool) {
         }
         let values: Vec<&str> = text
             .split(',')
-            .map(|column| match column.contains("VERSION()") {
-                true => version,
-                false => "28800",
-            })
+            .map(|column| if column.contains("VERSION()") { version } else { "28800" })
             .collect();
         send(&mut stream, 1, &[u8::try_from(values.len()).unwrap()]).await;
         let mut number = 2;

@@ -459,7 +459,7 @@ fn sibling_folders_form_no_cycle() {
     let mut reported = BTreeSet::new();
     let mut breaches = Vec::new();
     for cycle in imports.keys().filter_map(|folder| cycle_through(folder, &imports)) {
-        if reported.insert(BTreeSet::from_iter(cycle.clone())) {
+        if reported.insert(cycle.clone().into_iter().collect::<BTreeSet<_>>()) {
             breaches.push(cycle.join(" -> "));
             breaches.extend(cycle.windows(2).map(|step| format!("  {}", imports[step[0]][step[1]])));
         }

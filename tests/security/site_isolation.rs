@@ -49,7 +49,10 @@ fn two_sites(word: &str) -> (TestCluster, String) {
     cluster.peers.add_with_env(
         "sh",
         "shanghai",
-        &Vec::from_iter(secret.iter().map(|(name, value)| (name.as_str(), value.as_str()))),
+        &secret
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect::<Vec<_>>(),
     );
     cluster.peers.await_members(2);
     let login = format!("user = \"{user}\"\npassword = {{ secret = \"src\" }}\n");
@@ -146,13 +149,12 @@ fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
         &text[text.find("[sink]").unwrap()..],
     );
     let login = |section: &str, from: &str, to: &str| {
-        Vec::from_iter(
-            section
-                .lines()
-                .filter(|line| !line.starts_with("start") && !line.starts_with("meta_schema")),
-        )
-        .join("\n")
-        .replace(from, to)
+        section
+            .lines()
+            .filter(|line| !line.starts_with("start") && !line.starts_with("meta_schema"))
+            .collect::<Vec<_>>()
+            .join("\n")
+            .replace(from, to)
     };
     let writing = format!(
         "name = \"turned\"\n{}\n{}\n[[tables]]\n{base}\nto = {{ table = \"copy\" }}\ntable = \"t\"\n",

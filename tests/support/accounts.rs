@@ -35,9 +35,10 @@ pub fn login_with(server: Server, user: &str, password: &str) -> String {
 
 /// The MySQL 5.7 test server has no TLS.
 fn tls_line(server: Server) -> String {
-    match server.series().starts_with("5.7") {
-        true => "tls = \"preferred\"".to_owned(),
-        false => format!("certificate = \"sha256:{}\"", server.certificate()),
+    if server.series().starts_with("5.7") {
+        "tls = \"preferred\"".to_owned()
+    } else {
+        format!("certificate = \"sha256:{}\"", server.certificate())
     }
 }
 
@@ -141,7 +142,9 @@ pub fn run_printed_grants(printed: &serde_json::Value, servers: [Server; 2]) {
         let wanted = statements.filter(|statement| !statement["reason"].to_string().contains("only for --objects"));
         run_all(
             server,
-            &Vec::from_iter(wanted.filter_map(|statement| Some(statement["sql"].as_str()?.to_owned()))),
+            &wanted
+                .filter_map(|statement| Some(statement["sql"].as_str()?.to_owned()))
+                .collect::<Vec<_>>(),
         );
     }
 }

@@ -159,12 +159,11 @@ async fn read_partition(kafka: &Kafka, topic: &str, partition: i32) -> krafka::R
                 partition,
                 key: json(record.key.as_deref()),
                 value: json(record.value.as_deref()),
-                headers: Vec::from_iter(
-                    record
-                        .headers
-                        .iter()
-                        .map(|(name, value)| (name.clone(), String::from_utf8_lossy(value.as_deref().unwrap()).into_owned())),
-                ),
+                headers: record
+                    .headers
+                    .iter()
+                    .map(|(name, value)| (name.clone(), String::from_utf8_lossy(value.as_deref().unwrap()).into_owned()))
+                    .collect(),
                 raw_key: record.key,
                 raw_value: record.value,
             }

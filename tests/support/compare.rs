@@ -156,9 +156,10 @@ async fn hidden_labels(conn: &mut Conn, schema: &str, table: &str) -> Vec<String
     );
     let mut found = Vec::new();
     for (column, is_set, most) in conn.query::<(String, bool, u64), _>(query).await.expect("columns") {
-        let values: Vec<String> = match is_set {
-            true => vec!["(~0)".into()],
-            false => (1..=most).map(|number| format!("({number})")).collect(),
+        let values: Vec<String> = if is_set {
+            vec!["(~0)".into()]
+        } else {
+            (1..=most).map(|number| format!("({number})")).collect()
         };
         let scratch = format!("{}.labels_of_test", quoted(schema));
         let fill = format!(
@@ -264,9 +265,10 @@ pub async fn schema_difference(source: &Server, target: &Server, schema: &str) -
             definition(source, schema, table).await,
             definition(target, schema, table).await,
         );
-        let is_same = match source.dialect().await == target.dialect().await {
-            true => expected == found,
-            false => outline(&expected) == outline(&found),
+        let is_same = if source.dialect().await == target.dialect().await {
+            expected == found
+        } else {
+            outline(&expected) == outline(&found)
         };
         if !is_same {
             return Some(format!("source: {expected}\ntarget: {found}"));

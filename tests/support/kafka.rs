@@ -43,7 +43,7 @@ impl TestCluster {
     /// Runs the commands of Kafka's tools that stand in a text, against the listener that allows everything.
     pub fn run_kafka_commands(&self, text: &str) {
         for command in text.split("kafka-").skip(1) {
-            let words = Vec::from_iter(command.split([';', '"']).next().unwrap().split(' '));
+            let words: Vec<_> = command.split([';', '"']).next().unwrap().split(' ').collect();
             self.broker()
                 .script("tool", &[&[words[0].trim_end_matches(".sh")], &words[3..]].concat());
         }
@@ -115,7 +115,7 @@ impl TestCluster {
         let rows: Vec<(i64, String)> = self
             .runtime
             .block_on(async { self.source.conn().await.query(sql).await.unwrap() });
-        let rows = BTreeMap::from_iter(rows);
+        let rows: BTreeMap<_, _> = rows.into_iter().collect();
         until("the consumer has the source's rows", LIMIT / 3, || {
             (replay(&self.read_topic("{}.{}.t")) == rows).then_some(())
         });

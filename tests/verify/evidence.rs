@@ -20,8 +20,8 @@ fn start(cluster: &mut TestCluster, file: &str) {
 }
 
 fn insert(cluster: &TestCluster, ids: std::ops::Range<u32>) {
-    let statements = Vec::from_iter(ids.map(|id| format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")));
-    cluster.on_source(&Vec::from_iter(statements.iter().map(String::as_str)));
+    let statements: Vec<_> = ids.map(|id| format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")).collect();
+    cluster.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 fn submit_again(cluster: &TestCluster, edit: (&str, &str)) {

@@ -90,17 +90,18 @@ impl Driver<'_> {
     async fn perform_with_timeout(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
         let (peer, job, number, timeout_ms) = (self.peer, &self.spec.name, self.state.number, self.state.options.timeout_ms);
         let left = Duration::from_millis(timeout_ms.saturating_sub(self.held_ms()));
-        let late = match self.state.options.wait_for_quiet {
-            true => self.fault(
+        let late = if self.state.options.wait_for_quiet {
+            self.fault(
                 &format!(
                     "after {timeout_ms} ms, the tables were still being written to or were still locked by an open transaction"
                 ),
                 "no writes from applications",
-            ),
-            false => self.fault(
+            )
+        } else {
+            self.fault(
                 &format!("the target did not receive the last write within {timeout_ms} ms"),
                 "a job that keeps up with its source",
-            ),
+            )
         };
         tokio::select! {
             biased;
@@ -205,16 +206,17 @@ impl Driver<'_> {
                 fix,
             ));
         }
-        match found.address == *expected {
-            true => Ok(found.executed),
-            false => Err(self.fault(
+        if found.address == *expected {
+            Ok(found.executed)
+        } else {
+            Err(self.fault(
                 &format!(
                     "{} has taken over from {}",
                     format_address(&found.address),
                     format_address(expected)
                 ),
                 "the same servers that the switch checked when it started",
-            )),
+            ))
         }
     }
 
@@ -439,13 +441,13 @@ impl Driver<'_> {
             .target
             .ask(&ServerCommand::Retire(self.job_id(), self.state.instance.clone()))
             .await?;
-        let triggers = Vec::from_iter(
-            self.state
-                .missing
-                .iter()
-                .filter(|object| object.kind == ObjectKind::Trigger)
-                .cloned(),
-        );
+        let triggers: Vec<_> = self
+            .state
+            .missing
+            .iter()
+            .filter(|object| object.kind == ObjectKind::Trigger)
+            .cloned()
+            .collect();
         for trigger in &triggers {
             self.servers.copy_object(trigger, false).await?;
         }

@@ -117,18 +117,25 @@ impl<'a> ServerPair<'a> {
         let order = ServerCommand::ReadCounters(self.schemas.clone());
         let wanted = self.spec.scope().selector();
         let source = self.source.ask(&order).await?.counters.into_iter();
-        let source = Vec::from_iter(source.filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next))));
-        let mut schemas = Vec::from_iter(source.iter().map(|(table, _)| table.schema.clone()));
+        let source: Vec<_> = source
+            .filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next)))
+            .collect();
+        let mut schemas: Vec<_> = source.iter().map(|(table, _)| table.schema.clone()).collect();
         schemas.dedup();
         if schemas.is_empty() {
             return Ok(());
         }
-        let target = BTreeMap::from_iter(self.target.ask(&ServerCommand::ReadCounters(schemas)).await?.counters);
-        let lower = Vec::from_iter(
-            source
-                .into_iter()
-                .filter(|(table, next)| target.get(table).is_some_and(|found| found < next)),
-        );
+        let target: BTreeMap<_, _> = self
+            .target
+            .ask(&ServerCommand::ReadCounters(schemas))
+            .await?
+            .counters
+            .into_iter()
+            .collect();
+        let lower: Vec<_> = source
+            .into_iter()
+            .filter(|(table, next)| target.get(table).is_some_and(|found| found < next))
+            .collect();
         if !lower.is_empty() {
             self.target.ask(&ServerCommand::RaiseCounters(lower)).await?;
         }

@@ -77,7 +77,7 @@ pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) 
 
 /// Formats the first few objects as a list for use in a message.
 pub(super) fn format_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObject>) -> String {
-    abbreviated_list(&Vec::from_iter(objects.into_iter().map(ToString::to_string)))
+    abbreviated_list(&objects.into_iter().map(ToString::to_string).collect::<Vec<_>>())
 }
 
 struct Readiness<'a> {
@@ -145,13 +145,13 @@ impl Readiness<'_> {
                 "see `peer status JOB`, and try again",
             );
         }
-        self.cutover.schemas = Vec::from_iter(schemas);
-        let targets = BTreeSet::from_iter(tables.iter().map(|table| table.target.schema.clone()));
+        self.cutover.schemas = schemas.into_iter().collect();
+        let targets: BTreeSet<_> = tables.iter().map(|table| table.target.schema.clone()).collect();
         let survey =
             |task, schemas| async move { RemoteServer::new(peer, spec, task).ask(&ServerCommand::Survey(schemas)).await };
         match tokio::join!(
             survey(Task::Source, self.cutover.schemas.clone()),
-            survey(Task::Sink, Vec::from_iter(targets))
+            survey(Task::Sink, targets.into_iter().collect::<Vec<_>>())
         ) {
             (Ok(source), Ok(target)) => {
                 self.check_flavors(&source.survey, &target.survey);
@@ -292,7 +292,7 @@ impl Readiness<'_> {
         let on_source = source.survey.unfenced.iter().filter(|object| {
             has_failback && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
         });
-        let unfenced = BTreeSet::from_iter(on_source.chain(&target.survey.unfenced).cloned());
+        let unfenced: BTreeSet<_> = on_source.chain(&target.survey.unfenced).cloned().collect();
         let (events, routines): (Vec<ServerObject>, Vec<ServerObject>) =
             unfenced.into_iter().partition(|object| object.kind == ObjectKind::Event);
         if !events.is_empty() {
@@ -344,11 +344,11 @@ impl Readiness<'_> {
 
     /// Checks that the target has all tables of the job's schemas, because the applications need them after the switch.
     fn check_tables(&mut self, source: &Inventory, target: &Inventory, tables: &[JobTableInfo]) {
-        let own = BTreeSet::from_iter(tables.iter().map(|own| &own.source));
+        let own: BTreeSet<_> = tables.iter().map(|own| &own.source).collect();
         let others = source.tables.iter().filter(|table| !own.contains(table));
         let (stale, missing): (Vec<_>, Vec<_>) = others
             .partition(|table| target.tables.contains(table) || self.cutover.options.wait_for_quiet || !is_reversible(self.spec));
-        let names = |tables: Vec<&TableName>| abbreviated_list(&Vec::from_iter(tables.iter().map(ToString::to_string)));
+        let names = |tables: Vec<&TableName>| abbreviated_list(&tables.iter().map(ToString::to_string).collect::<Vec<_>>());
         if !stale.is_empty() {
             self.cutover
                 .steps
@@ -374,12 +374,11 @@ impl Readiness<'_> {
             .view()
             .get(&failback_name(&self.spec.name))
             .and_then(|record| record.job_spec());
-        let hosts = Vec::from_iter(
-            earlier
-                .iter()
-                .flat_map(|job| job.source.servers())
-                .map(|server| (server.host, server.port)),
-        );
+        let hosts: Vec<_> = earlier
+            .iter()
+            .flat_map(|job| job.source.servers())
+            .map(|server| (server.host, server.port))
+            .collect();
         if hosts.len() > 1 && hosts.contains(&target.address) {
             self.cutover.target_hosts = hosts;
         }

@@ -487,7 +487,7 @@ mod tests {
         batch.put(incident.write(Incarnation(0)).apply(&incident.record_name(), None).unwrap());
         assert!(batch.keep_incidents(&mut shown));
         assert_eq!(
-            Vec::from_iter(shown.records().map(|record| Incident::of(record))),
+            shown.records().map(|record| Incident::of(record)).collect::<Vec<_>>(),
             [Some(incident)]
         );
     }

@@ -346,9 +346,10 @@ fn text(lost: Option<ConnectFailure>) -> Option<(Redactable, bool)> {
         let fault = lost.fault;
         // Include the suggested fix only for problems with secrets, which are specific to this peer. For an unreachable database,
         // every peer would repeat the same advice.
-        let found = match fault.code.is_about_secrets() {
-            true => format!("{} {}; {}", fault.code, fault.found, fault.fix).into(),
-            false => fault.found,
+        let found = if fault.code.is_about_secrets() {
+            format!("{} {}; {}", fault.code, fault.found, fault.fix).into()
+        } else {
+            fault.found
         };
         (found, lost.is_refused)
     })

@@ -153,20 +153,19 @@ impl Elections {
     }
 
     async fn ask(self, voter: NodeId, election: String, proposal: Proposal) -> Option<(NodeId, PaxosAcceptor)> {
-        let response = match self.me.is_self(&voter) {
-            true => self.answer(election, proposal).await,
-            false => {
-                self.me
-                    .request(
-                        &voter,
-                        &Request::Vote {
-                            election,
-                            proposal: Json::new(proposal),
-                        },
-                        VOTE_TIMEOUT,
-                    )
-                    .await?
-            }
+        let response = if self.me.is_self(&voter) {
+            self.answer(election, proposal).await
+        } else {
+            self.me
+                .request(
+                    &voter,
+                    &Request::Vote {
+                        election,
+                        proposal: Json::new(proposal),
+                    },
+                    VOTE_TIMEOUT,
+                )
+                .await?
         };
         // Count the vote under the id in the response, not the id that was asked. A live peer may have taken over a dead voter's
         // address, and would otherwise vote twice.

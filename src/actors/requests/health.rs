@@ -31,7 +31,7 @@ pub(crate) fn local_health(peer: &PeerHandle) -> PeerHealth {
 /// job table write failed are skipped, unless that applies to all of them.
 pub(crate) async fn is_evaluator(peer: &PeerHandle) -> bool {
     let view = peer.view();
-    let mut members = Vec::from_iter(alerting_peers(&view.roster));
+    let mut members: Vec<_> = alerting_peers(&view.roster).collect();
     members.sort_by_key(|member| (&member.name, &member.id));
     for member in &members {
         if ask(peer, member).await.is_none_or(|(_, health, _)| !health.is_table_stale) {

@@ -83,10 +83,12 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
     let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let found = tokio::task::spawn_blocking(move || {
         let others = table.records().filter_map(|record| OtherJob::new(record));
-        let others = Vec::from_iter(others.map(|other| OtherJob {
-            spec: with_primaries(other.spec),
-            ..other
-        }));
+        let others: Vec<_> = others
+            .map(|other| OtherJob {
+                spec: with_primaries(other.spec),
+                ..other
+            })
+            .collect();
         Topology {
             rings: circular::rings(&spec, &own, &others),
             guarded: GuardContext::new(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,

@@ -103,9 +103,10 @@ impl Verifications {
             // The job has no owner, but any peer can read the last report, because it is stored on the target.
             return self.handle_locally(peer, record, order).await;
         }
-        let owner = match is_finished(record) {
-            true => finished_owner(peer, record),
-            false => claim.map(|claim| claim.owner.clone()),
+        let owner = if is_finished(record) {
+            finished_owner(peer, record)
+        } else {
+            claim.map(|claim| claim.owner.clone())
         };
         let owner = &owner.ok_or_else(|| not_running(&record.name))?;
         if peer.me().is_self(owner) {
@@ -430,8 +431,8 @@ async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Resul
         return Ok(());
     };
     let unknown = async |selected: Vec<TableName>| {
-        let known = BTreeSet::from_iter(target.tables(job).await?.0.into_iter().map(|table| table.name));
-        Ok::<_, FlowError>(Vec::from_iter(selected.into_iter().filter(|name| !known.contains(name))))
+        let known: BTreeSet<_> = target.tables(job).await?.0.into_iter().map(|table| table.name).collect();
+        Ok::<_, FlowError>(selected.into_iter().filter(|name| !known.contains(name)).collect::<Vec<_>>())
     };
     let selected = ask_source(first, RowsRequest::TableNames).await?;
     let mut missing = unknown(selected.tables).await?;
@@ -486,15 +487,14 @@ pub(super) async fn begin(
     }
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
-    let own = Vec::from_iter(tables.iter().map(|table| JobTableInfo::from_table(table)));
+    let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
-    let shared = BTreeSet::from_iter(
-        writers
-            .iter()
-            .filter(|writer| writer.is_merged)
-            .map(|writer| writer.target.to_lowercase()),
-    );
+    let shared: BTreeSet<_> = writers
+        .iter()
+        .filter(|writer| writer.is_merged)
+        .map(|writer| writer.target.to_lowercase())
+        .collect();
     let resumed = before.filter(|before| !before.is_done && before.order == order);
     let results = tables.iter().map(|table| {
         let name = table.name.to_string();

@@ -83,7 +83,7 @@ pub(crate) async fn serve(
 
 /// Distinguishes a missing job from a call that is not supported.
 fn not_found_text(path: &str) -> &'static str {
-    let segments = Vec::from_iter(path.trim_matches('/').split('/'));
+    let segments: Vec<_> = path.trim_matches('/').split('/').collect();
     match segments[..] {
         ["v1", "job", _] | ["v1", "job", _, "allocations" | "evaluations" | "summary" | "deployment"] => "job not found",
         ["v1", "job", _, "plan"] => "peer does not support `nomad job plan`; use `peer plan FILE`, which accepts the same file",
@@ -126,7 +126,12 @@ impl NomadCall {
     /// Handles one request. Returns `None` if there is no such path or object.
     async fn answer(&self, method: &Method, path: &str) -> Result<Option<Value>, CommandError> {
         Access::read(Role::Viewer, AccessScope::Jobs).check(&self.context.caller, "Nomad's API")?;
-        let segments = Vec::from_iter(path.strip_prefix("/v1/").unwrap_or_default().trim_end_matches('/').split('/'));
+        let segments: Vec<_> = path
+            .strip_prefix("/v1/")
+            .unwrap_or_default()
+            .trim_end_matches('/')
+            .split('/')
+            .collect();
         let prefix = self.query.get("prefix").map_or("", String::as_str);
         let view = NomadView::new(&self.peer, &self.context.caller);
         Ok(match (method.as_str(), &segments[..]) {

@@ -55,8 +55,12 @@ impl NomadView {
     }
 
     pub(super) fn search(&self, prefix: &str) -> Value {
-        let jobs = Vec::from_iter(self.jobs(prefix).map(|job| job.id().to_owned()));
-        let nodes = Vec::from_iter(self.nodes(prefix).map(|node| node["ID"].clone()).filter(|_| jobs.is_empty()));
+        let jobs: Vec<_> = self.jobs(prefix).map(|job| job.id().to_owned()).collect();
+        let nodes: Vec<_> = self
+            .nodes(prefix)
+            .map(|node| node["ID"].clone())
+            .filter(|_| jobs.is_empty())
+            .collect();
         json!({ "Matches": { "jobs": jobs, "nodes": nodes }, "Truncations": {} })
     }
 
@@ -94,7 +98,7 @@ impl NomadView {
             let tags = json!({ "region": "global", "dc": member.datacenter, "build": member.version, "port": port });
             json!({ "Name": member.name, "Addr": host.trim_matches(['[', ']']), "Port": port.parse::<u16>().unwrap_or(0), "Status": status, "Tags": tags })
         };
-        json!({ "Members": Vec::from_iter(self.cluster.roster.iter().map(member)) })
+        json!({ "Members": self.cluster.roster.iter().map(member).collect::<Vec<_>>() })
     }
 
     /// Returns this peer's address, to be reported as the leader's.

@@ -213,7 +213,7 @@ async fn connect_url(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword
     if let Secret::Text(text) = database.password {
         password.text = text;
     }
-    (url.user, password.certificates) = (Some(database.user), Vec::from_iter(database.tls_certificate));
+    (url.user, password.certificates) = (Some(database.user), database.tls_certificate.into_iter().collect::<Vec<_>>());
     Ok((password, uuid, tool_tables))
 }
 

@@ -375,9 +375,10 @@ fn with_flags(mut error: CommandError) -> CommandError {
 }
 
 fn not_equal(spec: &JobSpec) -> CommandError {
-    let cause = match spec.source.endpoint.ignores_binlog {
-        true => "stop the writes on the source",
-        false => "correct the differences above and run the command again, or make sure that nothing else writes to the target",
+    let cause = if spec.source.endpoint.ignores_binlog {
+        "stop the writes on the source"
+    } else {
+        "correct the differences above and run the command again, or make sure that nothing else writes to the target"
     };
     let fix = format!("{cause} and copy again with --restart --existing-table drop");
     CommandError::failed(Fault::new(

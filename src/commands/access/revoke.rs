@@ -62,7 +62,7 @@ impl PeerCommand for RevokePeer {
                 // Split the peer's ids across several revocation entries. An entry has a maximum size, and a hostile member may
                 // have used any number of ids.
                 list.revoke(peer.new_id(), &name, nodes.iter().take(NODES_PER_ENTRY).cloned().collect());
-                for more in Vec::from_iter(nodes.iter().cloned()).chunks(NODES_PER_ENTRY).skip(1) {
+                for more in nodes.iter().cloned().collect::<Vec<_>>().chunks(NODES_PER_ENTRY).skip(1) {
                     list.revoke(peer.new_id(), &name, more.iter().cloned().collect());
                 }
             }

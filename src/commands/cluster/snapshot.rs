@@ -254,17 +254,16 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
     let groups_of = |record: &JobRecord| {
         record
             .job_spec()
-            .map(|spec| Vec::from_iter(spec.groups().map(DatabaseGroup::record_name)))
+            .map(|spec| spec.groups().map(DatabaseGroup::record_name).collect::<Vec<_>>())
             .unwrap_or_default()
     };
     let table = peer.jobs().view();
-    let own = BTreeSet::from_iter(
-        table
-            .records()
-            .filter(|record| record.is_alive() && record.mirrored_from().is_none())
-            .flat_map(|record| groups_of(record)),
-    );
-    let needed = BTreeSet::from_iter(jobs.iter().flat_map(|record| groups_of(record)));
+    let own: BTreeSet<_> = table
+        .records()
+        .filter(|record| record.is_alive() && record.mirrored_from().is_none())
+        .flat_map(|record| groups_of(record))
+        .collect();
+    let needed: BTreeSet<_> = jobs.iter().flat_map(|record| groups_of(record)).collect();
     let (kept, groups): (Vec<_>, Vec<_>) = groups
         .into_iter()
         .filter(|record| needed.contains(&record.name))
@@ -346,7 +345,7 @@ impl RestoreView {
             remarks.insert(format!("{name}: not mirrored, because {obstacle}"));
         }
         if !self.secrets.is_empty() {
-            let names = Vec::from_iter(self.secrets.iter().map(String::as_str)).join(", ");
+            let names = self.secrets.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             remarks.insert(format!(
                 "Passwords were replaced by the secrets {names}. Set them with `peer secret set`, or use --with-passwords."
             ));

@@ -61,6 +61,6 @@ fn status_jobs_and_alerts_agree() {
             Some(AlertReading::Level(ms)) => *ms > rule.default_ms(),
             reading => matches!(reading, Some(AlertReading::Present(_))),
         });
-        assert_eq!(Vec::from_iter(troubled.map(|(rule, _)| rule)), rules, "{facts}");
+        assert_eq!(troubled.map(|(rule, _)| rule).collect::<Vec<_>>(), rules, "{facts}");
     }
 }

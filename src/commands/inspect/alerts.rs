@@ -318,10 +318,12 @@ impl AlertsView {
         let shown = table
             .incidents()
             .filter(|incident| incident.is_recent(now_ms) && is_shown(&incident.subject));
-        let mut incidents = Vec::from_iter(shown.map(|incident| IncidentView {
-            is_muted: policy.is_muted(&incident.subject, incident.rule, now_ms),
-            incident,
-        }));
+        let mut incidents: Vec<_> = shown
+            .map(|incident| IncidentView {
+                is_muted: policy.is_muted(&incident.subject, incident.rule, now_ms),
+                incident,
+            })
+            .collect();
         incidents.sort_by_key(|view| std::cmp::Reverse((view.incident.is_open(), view.incident.version())));
         let settings = policy.iter().filter(|(subject, _)| is_shown(subject));
         Self {
@@ -380,7 +382,7 @@ impl AnswerText for AlertsView {
             let mutes = settings
                 .mutes(self.now_ms)
                 .map(|(rule, ms)| format!("{rule} muted for {}", duration_ms(ms)));
-            let words = Vec::from_iter(settings.assignments().chain(mutes));
+            let words: Vec<_> = settings.assignments().chain(mutes).collect();
             if !words.is_empty() {
                 put("settings", &format!("{subject}: {}", words.join(", ")));
             }

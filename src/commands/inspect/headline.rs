@@ -34,7 +34,7 @@ pub(crate) fn headline(view: &StatusView, now: &str) -> String {
             .map(|breach| format!("{breach} See `peer explain PEER2072`.")),
         view.health.purge_in_ms.map(purge_warning),
     ];
-    Vec::from_iter(sentences.into_iter().flatten()).join(" ")
+    sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns a description of what the job is doing, and the recommended action.

@@ -162,8 +162,9 @@ fn muted_and_firing(
     policy: &AlertPolicy,
     peer: &PeerHandle,
 ) -> (Vec<Incident>, Vec<Incident>) {
-    let mut open =
-        Vec::from_iter(incidents.filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller().jobs())));
+    let mut open: Vec<_> = incidents
+        .filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller().jobs()))
+        .collect();
     open.sort_by_key(|incident| incident.rule.priority());
     open.into_iter()
         .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.wall_ms()))

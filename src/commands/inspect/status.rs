@@ -266,9 +266,12 @@ impl StatusView {
         // Any earlier errors were resolved while the job was running.
         let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
         let ended_by = view.failure.as_ref().map(|failure| (&failure.error.code, &failure.error.at));
-        let is_over = |error: &ErrorReport| match stands {
-            true => ended_by.is_none_or(|(code, at)| error.code != *code && error.at < *at),
-            false => is_well && (gets_on || is_old(error)),
+        let is_over = |error: &ErrorReport| {
+            if stands {
+                ended_by.is_none_or(|(code, at)| error.code != *code && error.at < *at)
+            } else {
+                is_well && (gets_on || is_old(error))
+            }
         };
         let (solved, present) = errors.partition(is_over);
         (view.solved_errors, view.errors) = (solved, present);

@@ -221,7 +221,7 @@ impl VerifyView {
             (report.incomplete_tables() > 0).then(|| format!("{} not fully compared", tables(report.incomplete_tables()))),
             (unsettled > 0).then(|| format!("{} not comparable", rows(unsettled))),
         ];
-        let different = match Vec::from_iter(found.into_iter().flatten()).join(", ") {
+        let different = match found.into_iter().flatten().collect::<Vec<_>>().join(", ") {
             found if !found.is_empty() => found,
             _ if !report.is_done => "not finished".to_owned(),
             _ if report.order.definitions_only => "no difference in the definitions".to_owned(),

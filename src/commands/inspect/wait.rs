@@ -135,9 +135,10 @@ impl WaitView {
 
 impl AnswerText for WaitView {
     fn text(&self, _: u16) -> String {
-        match self.reached {
-            true => format!("The target of {} has these transactions.\n", self.name),
-            false => format!("Not reached: {}\n", self.headline),
+        if self.reached {
+            format!("The target of {} has these transactions.\n", self.name)
+        } else {
+            format!("Not reached: {}\n", self.headline)
         }
     }
 

@@ -218,7 +218,7 @@ fn with_primary(group: DatabaseGroup, member: &str) -> Result<DatabaseGroup, Com
         .iter()
         .find(|known| known.0 == member || Some(known.1) == address.as_ref())
     else {
-        let names = Vec::from_iter(group.members.keys().cloned()).join(", ");
+        let names = group.members.keys().cloned().collect::<Vec<_>>().join(", ");
         let (found, expected) = (format!("no member `{member:.80}`"), format!("one of {names}"));
         return Err(CommandError::invalid(Fault::new(
             ErrorCode::InvalidGroupChange,
@@ -411,7 +411,7 @@ impl AnswerText for GroupsView {
             vec![
                 group.name.clone(),
                 group.primary.clone(),
-                Vec::from_iter(members).join(" "),
+                members.collect::<Vec<_>>().join(" "),
                 group.jobs.join(" "),
             ]
         };

@@ -203,9 +203,10 @@ impl PeerCommand for Stop {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let stop = match self.hide {
-            true => change_job(peer, &self.job, JobTableChange::Hide, "stop", Some(Desired::Stop)).await?,
-            false => hold_until_resume(peer, &self.job, "").await?,
+        let stop = if self.hide {
+            change_job(peer, &self.job, JobTableChange::Hide, "stop", Some(Desired::Stop)).await?
+        } else {
+            hold_until_resume(peer, &self.job, "").await?
         };
         if self.fence {
             fence_owner(peer, &self.job, stop).await

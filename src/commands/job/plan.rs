@@ -475,9 +475,12 @@ fn format_mapping(table: &TablePlan) -> String {
         Some(topic) => format!("{} -> topic {topic}", table.source),
         None => format!("{} -> {}", table.source, table.target),
     };
-    let column = |column: &ColumnPlan| match column.source == column.target {
-        true => column.source.clone(),
-        false => format!("{} as {}", column.source, column.target),
+    let column = |column: &ColumnPlan| {
+        if column.source == column.target {
+            column.source.clone()
+        } else {
+            format!("{} as {}", column.source, column.target)
+        }
     };
     if !table.columns.is_empty() {
         let columns: Vec<String> = table.columns.iter().map(column).collect();

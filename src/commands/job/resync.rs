@@ -159,17 +159,18 @@ fn resync_refused(spec: &JobSpec, table: &JobTableInfo, other: &str) -> Fault {
             table.target
         ),
         "a table that only this job writes to",
-        match spec.has_loop_guard() {
+        if spec.has_loop_guard() {
             // With the loop guard, do not advise deleting rows on the target: the deletes would replicate to the source.
-            true => format!(
+            format!(
                 "leave the table's rule unchanged, and repair differences with `peer verify {} --repair apply` \
                  (docs/guides/two-way.md)",
                 spec.name
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "remove the table from job {}, delete its rows on the target manually, and add the table again",
                 spec.name
-            ),
+            )
         },
     )
 }

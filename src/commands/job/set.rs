@@ -66,7 +66,7 @@ impl PeerCommand for Set {
             .filter_map(|setting| Some(format!("{}=…", setting.split_once('=')?.0)));
         parse_settings(&self.settings)
             .is_err()
-            .then(|| Vec::from_iter(keys).join(" "))
+            .then(|| keys.collect::<Vec<_>>().join(" "))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {

@@ -124,9 +124,10 @@ impl PeerCommand for Submit {
             refuse_update(peer, old, &json).await?;
         }
         // Adopt before the job is accepted, so that the peer that starts the job finds the progress already adopted.
-        let adopted_epoch = match self.adopt && self.would_be_accepted(old.as_deref(), &json) {
-            true => adopt(peer, &spec, known.as_deref(), &instance).await?,
-            false => None,
+        let adopted_epoch = if self.adopt && self.would_be_accepted(old.as_deref(), &json) {
+            adopt(peer, &spec, known.as_deref(), &instance).await?
+        } else {
+            None
         };
         let change = JobTableChange::Submit {
             spec: json,

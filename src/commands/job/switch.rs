@@ -129,7 +129,12 @@ impl PeerCommand for Switch {
             .into_iter()
             .filter(|(_, is_set)| *is_set)
             .map(|(flag, _)| flag.to_owned());
-        Some(Vec::from_iter(flags.chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms")))).join(" "))
+        Some(
+            flags
+                .chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms")))
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {
@@ -157,9 +162,10 @@ impl PeerCommand for Switch {
         match last {
             Some(last) if self.show => Ok(SwitchView::new(&self.job, last)),
             Some(last) if is_about_running && last.phase.is_running() && last.phase <= CutoverPhase::Holding => {
-                let write = match self.abort {
-                    true => CutoverAbort(last.number).write(record.incarnation),
-                    false => CutoverProceed(last.number).write(record.incarnation),
+                let write = if self.abort {
+                    CutoverAbort(last.number).write(record.incarnation)
+                } else {
+                    CutoverProceed(last.number).write(record.incarnation)
                 };
                 change_job(peer, &self.job, JobTableChange::Register(write), "switch", None).await?;
                 Ok(SwitchView::new(&self.job, last))
@@ -366,7 +372,7 @@ impl SwitchView {
             options: cutover.options,
             steps: cutover.steps,
             held_ms: cutover.held_ms,
-            faults: Vec::from_iter(cutover.fault),
+            faults: cutover.fault.into_iter().collect(),
         }
     }
 

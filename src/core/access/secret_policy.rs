@@ -68,7 +68,7 @@ impl Default for SecretPolicy {
 
 impl SecretPolicy {
     pub fn new(uses: impl IntoIterator<Item = SecretUse>, schemas: AllowedSchemas) -> Self {
-        let mut uses = BTreeSet::from_iter(uses);
+        let mut uses: BTreeSet<_> = uses.into_iter().collect();
         if uses.is_empty() {
             uses.insert(SecretUse::Read);
         }
@@ -105,7 +105,7 @@ impl SecretPolicy {
 
 impl fmt::Display for SecretPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let uses = Vec::from_iter(self.uses.iter().map(ToString::to_string));
+        let uses: Vec<_> = self.uses.iter().map(ToString::to_string).collect();
         write!(f, "{} on {}", uses.join(", "), self.schemas)
     }
 }

@@ -197,7 +197,7 @@ impl TokenTable {
     /// The tokens that were not removed, by name.
     pub fn active(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
         let living = self.0.values().filter(|record| !record.is_removed);
-        let mut living = Vec::from_iter(living.map(|record| (record.name.as_str(), record)));
+        let mut living: Vec<_> = living.map(|record| (record.name.as_str(), record)).collect();
         living.sort();
         living.into_iter()
     }
@@ -289,9 +289,10 @@ mod tests {
         for (at, (name, is_removal)) in steps.iter().enumerate() {
             let (name, text) = (format!("n{}", name % 3), at.to_string());
             // A step that is refused changes nothing.
-            let _ = match is_removal {
-                true => table.remove(&name, "a", &text),
-                false => table.add(&name, &format!("{name}-{text}"), new(Role::Viewer), "a", &text),
+            let _ = if *is_removal {
+                table.remove(&name, "a", &text)
+            } else {
+                table.add(&name, &format!("{name}-{text}"), new(Role::Viewer), "a", &text)
             };
         }
         table

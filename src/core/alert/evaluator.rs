@@ -202,7 +202,10 @@ mod tests {
     #[test]
     fn sawtooth_becomes_one_incident() {
         let steps = (0..3_600).step_by(10).map(|at| (at, Some(Level(at % 200))));
-        assert_eq!(changes(Some(100), vec![], &Vec::from_iter(steps)), [110, 200, 310, 450, 510]);
+        assert_eq!(
+            changes(Some(100), vec![], &steps.collect::<Vec<_>>()),
+            [110, 200, 310, 450, 510]
+        );
     }
 
     #[test]

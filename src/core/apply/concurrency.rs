@@ -136,9 +136,12 @@ impl Concurrency {
 
     fn climb(&mut self, throughput: f64) {
         let limit = self.limit();
-        let required = |previous: usize| match limit > previous {
-            true => 1.0 + GAIN_MIN * (limit - previous) as f64 / previous as f64,
-            false => RETAINED_MIN,
+        let required = |previous: usize| {
+            if limit > previous {
+                1.0 + GAIN_MIN * (limit - previous) as f64 / previous as f64
+            } else {
+                RETAINED_MIN
+            }
         };
         if let Some((previous, reference)) = self.trial.take()
             && throughput < reference * required(previous)
@@ -150,9 +153,10 @@ impl Concurrency {
             self.rest -= 1;
             return;
         }
-        self.limit = match self.tries_more {
-            true => (limit * 3).div_ceil(2).min(self.max),
-            false => (limit * 2 / 3).max(TRIAL_MIN).min(limit),
+        self.limit = if self.tries_more {
+            (limit * 3).div_ceil(2).min(self.max)
+        } else {
+            (limit * 2 / 3).max(TRIAL_MIN).min(limit)
         };
         if self.limit == limit {
             (self.tries_more, self.rest) = (!self.tries_more, REST_PERIODS);

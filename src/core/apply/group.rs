@@ -453,7 +453,12 @@ mod tests {
                 .unwrap();
         }
         assert_eq!(
-            Vec::from_iter(grouper.take().tables.iter().map(|effect| effect.inserts.len())),
+            grouper
+                .take()
+                .tables
+                .iter()
+                .map(|effect| effect.inserts.len())
+                .collect::<Vec<_>>(),
             [1, 3, 1]
         );
     }

@@ -411,9 +411,12 @@ fn reached_twice<'a>(
     let mut onward = hops
         .iter()
         .filter(|(from, to)| path.last() == Some(&from) && !path.contains(&to));
-    onward.find_map(|(_, to)| match reached.insert(to) {
-        true => reached_twice(hops, &[path, &[to]].concat(), reached),
-        false => Some(to),
+    onward.find_map(|(_, to)| {
+        if reached.insert(to) {
+            reached_twice(hops, &[path, &[to]].concat(), reached)
+        } else {
+            Some(to)
+        }
     })
 }
 

@@ -380,9 +380,10 @@ pub(crate) fn literal_prefix(expression: &str) -> &str {
     }
     // Drop the last character if a quantifier follows, because the quantifier can make it optional. This includes `+`, which
     // another quantifier can cancel, as in `a+{0}`.
-    match rest.starts_with(['*', '?', '{', '+']) {
-        true => plain.char_indices().next_back().map_or("", |(at, _)| &plain[..at]),
-        false => plain,
+    if rest.starts_with(['*', '?', '{', '+']) {
+        plain.char_indices().next_back().map_or("", |(at, _)| &plain[..at])
+    } else {
+        plain
     }
 }
 

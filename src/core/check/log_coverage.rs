@@ -38,9 +38,10 @@ impl SchemaFilter {
                 || self.has_wildcards && matches(name)
                 || self.ignores_case && name.to_lowercase() == schema.to_lowercase()
         };
-        match self.included.is_empty() {
-            true => self.ignored.iter().any(is_named),
-            false => !self.included.iter().any(is_named),
+        if self.included.is_empty() {
+            self.ignored.iter().any(is_named)
+        } else {
+            !self.included.iter().any(is_named)
         }
     }
 }
@@ -58,7 +59,10 @@ impl LogSettings {
         }
         let fix = "remove binlog-do-db and binlog-ignore-db from the server's options, and restart the server";
         let needed = schemas.iter().map(String::as_str).chain(marks);
-        let dropped = Vec::from_iter(needed.filter(|schema| self.binlog_filter.drops(schema)).map(str::to_owned));
+        let dropped: Vec<_> = needed
+            .filter(|schema| self.binlog_filter.drops(schema))
+            .map(str::to_owned)
+            .collect();
         if dropped.is_empty() {
             let found = "a binary log filter; if a session's default schema is filtered out, that session's schema changes and \
              TRUNCATE statements are not logged";
@@ -98,7 +102,7 @@ mod tests {
 
     #[test]
     fn filter_fails_only_if_it_drops_needed_schema() {
-        let names = |list: &[&str]| Vec::from_iter(list.iter().map(ToString::to_string));
+        let names = |list: &[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
         for (included, ignored, marks, expected) in [
             (&[][..], &[][..], Some("meta"), Severity::Ok),
             (&["other"], &[], None, Severity::Fail),

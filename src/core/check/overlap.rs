@@ -161,9 +161,10 @@ pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable]) -> Ve
     findings.extend(collision_finding(Severity::Fail, &clashes));
     findings.extend(collision_finding(Severity::Warn, &doubts));
     if findings.is_empty() {
-        let found = match writers.is_empty() {
-            true => "no other job writes to the same tables",
-            false => "other jobs write to the same tables, but either the keys cannot collide or merge = true is set",
+        let found = if writers.is_empty() {
+            "no other job writes to the same tables"
+        } else {
+            "other jobs write to the same tables, but either the keys cannot collide or merge = true is set"
         };
         findings.push(Finding::ok(ErrorCode::OverlappingJobs, OBJECT, found));
     }
@@ -322,7 +323,7 @@ pub(crate) mod tests {
             job: (number % 50_000).to_string(),
             ..writer.clone()
         };
-        let found = findings(&own, &Vec::from_iter((0..60_000).map(named)));
+        let found = findings(&own, &(0..60_000).map(named).collect::<Vec<_>>());
         assert!(found[0].found.ends_with(", 49992 more"), "{found:?}");
     }
 

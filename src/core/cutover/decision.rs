@@ -65,13 +65,14 @@ impl DecisionRow {
     /// Returns the row as it must be interpreted after a server restart. If the cut-over is undecided, the restart has ended its
     /// write block. The earlier write access must not be restored, because the server may have come back as a replica.
     pub(crate) fn after_restart(self, access: WriteAccess) -> Self {
-        match self.before.is_some() && self.is_committed != Some(true) {
-            true => Self {
+        if self.before.is_some() && self.is_committed != Some(true) {
+            Self {
                 before: Some(access),
                 is_committed: Some(false),
                 ..self
-            },
-            false => self,
+            }
+        } else {
+            self
         }
     }
 }
@@ -137,9 +138,10 @@ impl CutoverServer {
             (true, false, true) => self.access.mode.min(WriteMode::ReadOnly),
             (true, false, false) => self.access.mode,
         };
-        let is_offline = match is_committed {
-            true => self.access.is_offline || terms.uses_offline_mode,
-            false => self.row.before.unwrap_or(self.access).is_offline,
+        let is_offline = if is_committed {
+            self.access.is_offline || terms.uses_offline_mode
+        } else {
+            self.row.before.unwrap_or(self.access).is_offline
         };
         let (mut plan, access) = (Plan::new(self), WriteAccess { mode, is_offline });
         let closes = is_committed && terms.holds_writes;
@@ -186,7 +188,10 @@ struct Plan {
 
 impl Plan {
     fn new(server: CutoverServer) -> Self {
-        let changes = Vec::from_iter((server.rival == Some(OtherCutover::Stale)).then_some(ServerChange::AbortStaleRivals));
+        let changes: Vec<_> = (server.rival == Some(OtherCutover::Stale))
+            .then_some(ServerChange::AbortStaleRivals)
+            .into_iter()
+            .collect();
         Self { server, changes }
     }
 

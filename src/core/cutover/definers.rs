@@ -34,7 +34,7 @@ impl StoredProgram {
 
 /// Returns the privileged programs that may write to these schemas.
 pub(crate) fn unfenced(programs: &[StoredProgram], schemas: &[String]) -> Vec<ServerObject> {
-    let folded = BTreeSet::from_iter(schemas.iter().map(|schema| schema.to_lowercase()));
+    let folded: BTreeSet<_> = schemas.iter().map(|schema| schema.to_lowercase()).collect();
     let writes_itself = |program: &StoredProgram| {
         // A routine in another schema may still write to these schemas, through a view or trigger that the job's account cannot
         // see.
@@ -49,8 +49,8 @@ pub(crate) fn unfenced(programs: &[StoredProgram], schemas: &[String]) -> Vec<Se
     let mut writers = BTreeSet::new();
     loop {
         let writes = |program: &&StoredProgram| writes_itself(program) || program.mentions(&writers);
-        let found = Vec::from_iter(programs.iter().filter(writes));
-        let names = BTreeSet::from_iter(found.iter().map(|program| program.object.name.to_lowercase()));
+        let found: Vec<_> = programs.iter().filter(writes).collect();
+        let names: BTreeSet<_> = found.iter().map(|program| program.object.name.to_lowercase()).collect();
         if names == writers {
             return found
                 .iter()
@@ -98,7 +98,10 @@ mod tests {
             program(ObjectKind::Event, "ops", "expire", true, "DELETE FROM shop.carts"),
             program(ObjectKind::Event, "ops", "rotate", true, "DELETE FROM log"),
         ];
-        let names = Vec::from_iter(unfenced(&programs, &["shop".into()]).into_iter().map(|object| object.name));
+        let names: Vec<_> = unfenced(&programs, &["shop".into()])
+            .into_iter()
+            .map(|object| object.name)
+            .collect();
         assert_eq!(names, ["place", "fresh", "expire"]);
     }
 }

@@ -280,10 +280,14 @@ impl AccountDefinition {
                 .or_default()
                 .insert(&grant.privilege);
         }
-        let rights = by_object
-            .into_iter()
-            .map(|(object, privileges)| format!("{} on {}", Vec::from_iter(privileges).join(", "), one_line(&object)));
-        Some(Vec::from_iter(rights).join("; "))
+        let rights = by_object.into_iter().map(|(object, privileges)| {
+            format!(
+                "{} on {}",
+                privileges.into_iter().collect::<Vec<_>>().join(", "),
+                one_line(&object)
+            )
+        });
+        Some(rights.collect::<Vec<_>>().join("; "))
             .filter(|rights| !rights.is_empty())
             .unwrap_or_else(|| "no rights".to_owned())
     }

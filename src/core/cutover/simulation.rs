@@ -28,9 +28,12 @@ struct Server {
 
 impl Server {
     fn under(&self, switch: usize) -> CutoverServer {
-        let row = |at: usize| match self.has_restarted[at] {
-            true => self.rows[at].after_restart(self.access),
-            false => self.rows[at],
+        let row = |at: usize| {
+            if self.has_restarted[at] {
+                self.rows[at].after_restart(self.access)
+            } else {
+                self.rows[at]
+            }
         };
         CutoverServer {
             access: self.access,
@@ -181,9 +184,10 @@ impl World {
             if is_of_target { &mut self.target } else { &mut self.source }.apply(switch, change);
             self.write();
         }
-        match self.fault(12) {
-            true => StepOutcome::Failed,
-            false => StepOutcome::Source(self.source.under(switch).decision(), executed(self.written)),
+        if self.fault(12) {
+            StepOutcome::Failed
+        } else {
+            StepOutcome::Source(self.source.under(switch).decision(), executed(self.written))
         }
     }
 
@@ -282,7 +286,7 @@ fn p9_faults_leave_one_writable_server_with_all_writes() {
             world.has_faults = tick < FAULTY_TICKS;
             world.tick();
         }
-        let phases = Vec::from_iter(Cutover::all(&world.record).map(|cutover| cutover.phase));
+        let phases: Vec<_> = Cutover::all(&world.record).map(|cutover| cutover.phase).collect();
         let switched = phases.iter().filter(|phase| **phase == CutoverPhase::Done).count();
         assert!(
             phases.iter().all(|phase| !phase.is_running()) && switched <= 1,
@@ -303,7 +307,7 @@ fn p9_faults_leave_one_writable_server_with_all_writes() {
         endings.extend(phases);
     }
     assert_eq!(
-        Vec::from_iter(endings),
+        endings.into_iter().collect::<Vec<_>>(),
         [CutoverPhase::Refused, CutoverPhase::Aborted, CutoverPhase::Done]
     );
 }

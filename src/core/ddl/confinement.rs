@@ -36,7 +36,7 @@ pub(crate) fn confined(
                 ..
             }
     );
-    let mut schemas = Vec::from_iter(read.tables_mut().into_iter().map(|table| table.schema.clone()));
+    let mut schemas: Vec<_> = read.tables_mut().into_iter().map(|table| table.schema.clone()).collect();
     if !is_definition || schemas.is_empty() || (0..tokens.len()).any(|at| begins_query(&tokens, at)) {
         return Err("the statement contains a query, or does more than define tables");
     }

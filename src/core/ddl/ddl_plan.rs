@@ -85,17 +85,18 @@ fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&Ta
             let execute = known(table).map(|table| DdlStep::Execute { table, rows });
             execute.into_iter().chain(renaming.into_iter().flatten()).collect()
         }
-        DdlStatement::CreateIndex(table) | DdlStatement::DropIndex(table) => {
-            Vec::from_iter(known(table).map(|table| DdlStep::Execute {
+        DdlStatement::CreateIndex(table) | DdlStatement::DropIndex(table) => known(table)
+            .map(|table| DdlStep::Execute {
                 table,
                 rows: RowEffect::Derived,
-            }))
-        }
+            })
+            .into_iter()
+            .collect::<Vec<_>>(),
         DdlStatement::ExchangePartition { table, with } => match (known(table), known(with)) {
             (Some(table), Some(with)) => vec![DdlStep::Exchange { table, with }],
-            (table, with) => Vec::from_iter(table.or(with).map(|table| DdlStep::Recopy { table })),
+            (table, with) => table.or(with).map(|table| DdlStep::Recopy { table }).into_iter().collect(),
         },
-        DdlStatement::Truncate(table) => Vec::from_iter(known(table).map(|table| DdlStep::Truncate { table })),
+        DdlStatement::Truncate(table) => known(table).map(|table| DdlStep::Truncate { table }).into_iter().collect(),
         DdlStatement::DropTable(tables) => drop_known(tables).collect(),
         DdlStatement::RenameTable(pairs) => rename(&pairs, role, at.is_parent),
         DdlStatement::DropDatabase(schema) => match (at.tables_in)(&schema) {
@@ -106,8 +107,8 @@ fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&Ta
             schema,
             is_optional: true,
         } if at.catalog.collation(&schema).is_some() => Vec::new(),
-        DdlStatement::CreateDatabase { schema, .. } => Vec::from_iter(create_database(schema, at)),
-        DdlStatement::AlterDatabase(schema) => Vec::from_iter(alter_database(schema, at)),
+        DdlStatement::CreateDatabase { schema, .. } => create_database(schema, at).into_iter().collect(),
+        DdlStatement::AlterDatabase(schema) => alter_database(schema, at).into_iter().collect(),
         DdlStatement::CreateTrigger { .. } | DdlStatement::DropTrigger(_) => Vec::new(),
     }
 }
@@ -396,7 +397,7 @@ mod tests {
             ("b", "c"),
             ("x", "b"),
         ]))));
-        assert_eq!(Vec::from_iter(held.values()), ["a", "new", "c"]);
+        assert_eq!(held.values().collect::<Vec<_>>(), ["a", "new", "c"]);
     }
 
     #[test]

@@ -112,10 +112,15 @@ fn renamed(pairs: &[(TableName, TableName)], at: &DdlPosition<'_>) -> Option<Vec
                 tool: None,
             })
         });
-        Some(Vec::from_iter(abandoned.into_iter().chain([DdlStep::Swap {
-            table: table.clone(),
-            ghost: ghost.clone(),
-        }])))
+        Some(
+            abandoned
+                .into_iter()
+                .chain([DdlStep::Swap {
+                    table: table.clone(),
+                    ghost: ghost.clone(),
+                }])
+                .collect::<Vec<_>>(),
+        )
     };
     let detach = |(table, to): &(TableName, TableName)| {
         let leaves = (at.role)(table) == TableRole::Known && (at.role)(to) == TableRole::Outside;

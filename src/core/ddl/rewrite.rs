@@ -492,7 +492,11 @@ mod tests {
             CONSTRAINT f FOREIGN KEY i (a) REFERENCES p (id) MATCH FULL ON UPDATE CASCADE, FOREIGN KEY (b) REFERENCES p (id))";
         let without = |ignored| {
             let text = without_ignored_keys(text.as_bytes(), DdlSession::default().parse_mode(), ignored);
-            Vec::from_iter(String::from_utf8(text).unwrap().split_whitespace()).join(" ")
+            String::from_utf8(text)
+                .unwrap()
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         let (columns, keys) = (
             "CREATE TABLE c (a INT , b DECIMAL(5) , ",

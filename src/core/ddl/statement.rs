@@ -412,11 +412,14 @@ impl<'a> Cursor<'a> {
     fn row_effect(&self) -> RowEffect {
         let begins = |word: &str| self.tokens.first().is_some_and(|token| token.is_word(word));
         let is_counter = self.contains("auto_increment") || self.contains("serial");
-        match () {
-            () if begins("add") && self.depends_on_session() => RowEffect::Unpredictable,
-            () if begins("add") && is_counter => RowEffect::Numbered,
-            () if (begins("modify") || begins("change")) && is_counter => RowEffect::Renumbered,
-            () => RowEffect::Derived,
+        if begins("add") && self.depends_on_session() {
+            RowEffect::Unpredictable
+        } else if begins("add") && is_counter {
+            RowEffect::Numbered
+        } else if (begins("modify") || begins("change")) && is_counter {
+            RowEffect::Renumbered
+        } else {
+            RowEffect::Derived
         }
     }
 

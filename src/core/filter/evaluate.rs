@@ -344,9 +344,10 @@ pub(crate) fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'stati
     };
     // A remainder has the sign of the dividend.
     let is_unsigned = a.is_unsigned || (b.is_unsigned && op != Arithmetic::Modulo);
-    let range = match is_unsigned {
-        true => 0..=i128::from(u64::MAX),
-        false => i128::from(i64::MIN)..=i128::from(i64::MAX),
+    let range = if is_unsigned {
+        0..=i128::from(u64::MAX)
+    } else {
+        i128::from(i64::MIN)..=i128::from(i64::MAX)
     };
     // On overflow the server raises an error, so leave the row to the server.
     match result.filter(|result| range.contains(result)) {

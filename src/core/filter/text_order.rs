@@ -51,10 +51,13 @@ impl Collation {
             Self::AsciiCaseInsensitive if is_alphanumeric(a) && is_alphanumeric(b) => {
                 Some(TextOrder::Order(a.to_ascii_lowercase().cmp(&b.to_ascii_lowercase())))
             }
-            Self::AsciiCaseInsensitive if is_visible(a) && is_visible(b) => match a.eq_ignore_ascii_case(b) {
-                true => Some(TextOrder::Order(Ordering::Equal)),
-                false => Some(TextOrder::Different),
-            },
+            Self::AsciiCaseInsensitive if is_visible(a) && is_visible(b) => {
+                if a.eq_ignore_ascii_case(b) {
+                    Some(TextOrder::Order(Ordering::Equal))
+                } else {
+                    Some(TextOrder::Different)
+                }
+            }
             Self::PaddedBytes | Self::AsciiCaseInsensitive | Self::Unknown => None,
         }
     }

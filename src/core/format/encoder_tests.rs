@@ -194,7 +194,12 @@ fn adding_table_does_not_drop_its_database() {
 #[test]
 fn moved_row_is_deleted_from_old_partition() {
     let mut spec = RecordSpec::new("p");
-    let hashes = |spec: &RecordSpec, change| Vec::from_iter(records(spec, change).iter().map(|record| record.partition_hash));
+    let hashes = |spec: &RecordSpec, change| {
+        records(spec, change)
+            .iter()
+            .map(|record| record.partition_hash)
+            .collect::<Vec<_>>()
+    };
     let moved = |old: &str, new: &str| [old, old, new].map(|text| partition_hash(text.as_bytes()));
     assert_eq!(hashes(&spec, update((1, "a"), (2, "a"))), moved(r#"{"c0":1}"#, r#"{"c0":2}"#));
     spec.partition = Partitioning::Table;
@@ -268,9 +273,13 @@ fn accidental_topic_collision_is_rejected() {
     let mut spec = RecordSpec::new("p");
     let topics = |spec: &RecordSpec, tables: &[TableSchema]| {
         let encoder = Encoder::new(spec, tables).unwrap();
-        json!(Vec::from_iter(
-            encoder.topics().iter().map(|topic| (&topic.name, topic.has_keyless_records))
-        ))
+        json!(
+            encoder
+                .topics()
+                .iter()
+                .map(|topic| (&topic.name, topic.has_keyless_records))
+                .collect::<Vec<_>>()
+        )
     };
     assert_eq!(topics(&spec, &[table(), table()]), json!([["p.s.t", false], ["p", false]]));
     assert!(refusal(&spec, &["ä", "ö"].map(named)).contains(r#"both table "s"."ä" and table "s"."ö""#));

@@ -166,9 +166,10 @@ to_json!(u8, u16, u32, u64, usize, i32, i64 => |number, json| json.raw(itoa::Buf
 to_json!(bool => |flag, json| json.raw(if *flag { "true" } else { "false" }));
 to_json!(str, String => |text, json| json.raw("\"").escaped(text).raw("\""));
 to_json!(JsonWriter => |prepared, json| json.raw(&prepared.0));
-to_json!(f32, f64 => |number, json| match number.is_finite() {
-    true => json.raw(&java_float(*number)),
-    false => json.value(java_float(*number)),
+to_json!(f32, f64 => |number, json| if number.is_finite() {
+    json.raw(&java_float(*number))
+} else {
+    json.value(java_float(*number))
 });
 
 impl<T: ToJson + ?Sized> ToJson for &T {

@@ -252,9 +252,10 @@ fn effective_lag_ms(job: &JobSummary<'_>, is_stall_lasting: bool, wall_ms: u64) 
 }
 
 fn is_late(lag_ms: u64, timeline: &Timeline, job: &AlertSubject, policy: &AlertPolicy) -> bool {
-    match policy.is_set(job, AlertRule::Lag) {
-        true => policy.threshold_ms(job, AlertRule::Lag).is_some_and(|ms| lag_ms > ms),
-        false => lag_ms >= LATE_MS || (lag_ms >= GROWING_LATE_MS && timeline.lag_trend() > Some(0)),
+    if policy.is_set(job, AlertRule::Lag) {
+        policy.threshold_ms(job, AlertRule::Lag).is_some_and(|ms| lag_ms > ms)
+    } else {
+        lag_ms >= LATE_MS || (lag_ms >= GROWING_LATE_MS && timeline.lag_trend() > Some(0))
     }
 }
 

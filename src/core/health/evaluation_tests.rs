@@ -147,7 +147,12 @@ fn context(facts: &Value, now: Duration) -> HealthContext {
     let incident = facts
         .get("alert")
         .map(|_| Incident::open(orders(), AlertRule::Expiry, String::new(), None, 1));
-    HealthContext::new(policy(&Vec::from_iter(changes.into_iter().flatten())), incident, now, NOW_MS)
+    HealthContext::new(
+        policy(&changes.into_iter().flatten().collect::<Vec<_>>()),
+        incident,
+        now,
+        NOW_MS,
+    )
 }
 
 /// Asserts that the JSON of each case's health has the expected fields.

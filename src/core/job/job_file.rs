@@ -180,9 +180,10 @@ impl JobFile {
 
     fn source(&mut self, source: &SourceSpec) {
         self.table("source");
-        match source.standbys.is_empty() {
-            true => self.host(&source.endpoint),
-            false => self.key("hosts", Vec::from_iter(source.servers().iter().map(address))),
+        if source.standbys.is_empty() {
+            self.host(&source.endpoint)
+        } else {
+            self.key("hosts", source.servers().iter().map(address).collect::<Vec<_>>())
         }
         self.login(&source.endpoint, TlsMode::Preferred);
         self.key("start", start_value(&source.start));
@@ -281,7 +282,7 @@ impl JobFile {
             .into_iter()
             .flat_map(|policy| policy.kinds.keys())
             .map(|kind| format!("ddl.{}", kind.as_str()));
-        let skipped = Vec::from_iter(rows.chain(definitions));
+        let skipped: Vec<_> = rows.chain(definitions).collect();
         self.table("filter");
         self.key_if("skip", &skipped, !skipped.is_empty());
     }
@@ -307,7 +308,7 @@ impl JobFile {
     fn kafka_sink(&mut self, sink: &KafkaSink) {
         let has_login = !sink.endpoint.user.is_empty();
         self.key("kind", "kafka");
-        self.key("brokers", Vec::from_iter(sink.brokers().iter().map(address)));
+        self.key("brokers", sink.brokers().iter().map(address).collect::<Vec<_>>());
         let is_verified = has_login || sink.endpoint.tls_ca.is_some();
         self.login(
             &sink.endpoint,
@@ -399,7 +400,7 @@ pub(crate) fn format_ms(ms: u64) -> String {
 pub(crate) fn inline(value: &Value) -> String {
     match value {
         Value::String(text) => toml::Value::from(text.as_str()).to_string(),
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(inline)).join(", ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
         Value::Object(fields) => {
             let entry = |(key, value): (&String, &Value)| {
                 let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
@@ -411,7 +412,12 @@ pub(crate) fn inline(value: &Value) -> String {
             };
             format!(
                 "{{ {} }}",
-                Vec::from_iter(fields.iter().filter(|(_, value)| !value.is_null()).map(entry)).join(", ")
+                fields
+                    .iter()
+                    .filter(|(_, value)| !value.is_null())
+                    .map(entry)
+                    .collect::<Vec<_>>()
+                    .join(", ")
             )
         }
         other => other.to_string(),

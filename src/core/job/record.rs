@@ -381,7 +381,7 @@ impl JobRecord {
 
     /// Returns a digest that changes whenever a hold is added or lifted, or the name is reused for another job.
     pub fn holds_digest(&self) -> String {
-        let dots = Vec::from_iter(self.holds.keys().map(Dot::to_string)).join(",");
+        let dots = self.holds.keys().map(Dot::to_string).collect::<Vec<_>>().join(",");
         format!("{:016x}", hash64(&[&self.incarnation.0.to_le_bytes(), dots.as_bytes()]))
     }
 

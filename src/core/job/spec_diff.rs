@@ -74,8 +74,13 @@ fn structured_key(path: &str) -> Option<String> {
 fn structured_difference(key: &str, files: &[JobFile; 2]) -> String {
     let [old, new] = files.each_ref().map(|file| file.values_of(key));
     let only_in = |these: &[String], others: &[String]| {
-        let others = BTreeSet::from_iter(others);
-        Vec::from_iter(these.iter().filter(|value| !others.contains(value)).map(String::as_str)).join(", ")
+        let others: BTreeSet<_> = others.iter().collect();
+        these
+            .iter()
+            .filter(|value| !others.contains(value))
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     match (only_in(&old, &new).as_str(), only_in(&new, &old).as_str()) {
         ("", "") => format!("{key}: reordered"),

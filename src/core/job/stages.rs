@@ -96,15 +96,21 @@ impl JobStages {
     fn bottleneck(&self, source: &SourceStatus, sink: &SinkStatus) -> Bottleneck {
         let is_long = |wait: WaitTime| wait.percent >= Some(MOSTLY_PERCENT);
         let (read, send, apply) = (self.read.transactions, self.send.transactions, self.apply.transactions);
-        match () {
-            () if is_long(sink.target_wait) => Bottleneck::Target,
-            () if is_long(source.waits.rate) => Bottleneck::RateLimit,
-            () if is_long(source.waits.link) || is_long(source.waits.credit) => Bottleneck::Link,
-            () if sink.phase == SinkPhase::Copying => Bottleneck::Source,
+        if is_long(sink.target_wait) {
+            Bottleneck::Target
+        } else if is_long(source.waits.rate) {
+            Bottleneck::RateLimit
+        } else if is_long(source.waits.link) || is_long(source.waits.credit) {
+            Bottleneck::Link
+        } else if sink.phase == SinkPhase::Copying {
+            Bottleneck::Source
+        } else if apply > read.max(send) {
             // No queue is full yet, so choose the stage with the largest backlog.
-            () if apply > read.max(send) => Bottleneck::Target,
-            () if send > read => Bottleneck::Link,
-            () => Bottleneck::Source,
+            Bottleneck::Target
+        } else if send > read {
+            Bottleneck::Link
+        } else {
+            Bottleneck::Source
         }
     }
 }

@@ -337,7 +337,7 @@ fn tables_text(old: &Value, new: &Value) -> String {
     ]
     .into_iter()
     .filter(|(_, names)| !names.is_empty())
-    .map(|(word, names)| format!("{word} {}", Vec::from_iter(names).join(", ")))
+    .map(|(word, names)| format!("{word} {}", names.into_iter().collect::<Vec<_>>().join(", ")))
     .collect();
     if parts.is_empty() {
         return "tables: reordered".to_owned();

@@ -151,7 +151,7 @@ impl MetaContent {
         for (topic, first) in self.partitions() {
             partitions.entry(topic).and_modify(|count| *count = first);
         }
-        let mut records = BTreeMap::from_iter(self.tombstones());
+        let mut records: BTreeMap<_, _> = self.tombstones().into_iter().collect();
         records.remove(PROGRESS);
         records.extend([record(TABLES, &names), record(PARTITIONS, &partitions)]);
         records.extend(
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(content.progress().unwrap().0, progress);
         progress.tables.remove(0);
         let records = content.table_records(&progress, BTreeMap::new());
-        let keys = Vec::from_iter(records.iter().map(|(key, value)| (key.as_str(), value.is_some())));
+        let keys: Vec<_> = records.iter().map(|(key, value)| (key.as_str(), value.is_some())).collect();
         assert_eq!(keys, [("table/`a.b`.`c`", false), ("tables", true)]);
     }
 

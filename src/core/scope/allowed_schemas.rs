@@ -20,7 +20,7 @@ impl AllowedSchemas {
 
     /// Adds the names that are not allowed yet. An empty list stays empty, because it allows every schema.
     pub fn widen(&mut self, names: &[String]) {
-        let new = Vec::from_iter(names.iter().filter(|name| !self.allows(name)).cloned());
+        let new: Vec<_> = names.iter().filter(|name| !self.allows(name)).cloned().collect();
         self.0.extend(new);
     }
 
@@ -42,9 +42,10 @@ impl AllowedSchemas {
 
 impl fmt::Display for AllowedSchemas {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_unlimited() {
-            true => f.write_str("all schemas"),
-            false => f.write_str(&self.0.join(", ")),
+        if self.is_unlimited() {
+            f.write_str("all schemas")
+        } else {
+            f.write_str(&self.0.join(", "))
         }
     }
 }

@@ -86,9 +86,10 @@ impl JobScope {
             return Some(ScopeEffect::Comes);
         };
         let is_same = has_same_mapping(&before, &after) && self.selection.skip == next.selection.skip;
-        Some(match is_same && !self.is_older(next, table) {
-            true => ScopeEffect::Stays,
-            false => ScopeEffect::CopiedAgain,
+        Some(if is_same && !self.is_older(next, table) {
+            ScopeEffect::Stays
+        } else {
+            ScopeEffect::CopiedAgain
         })
     }
 

@@ -267,12 +267,11 @@ pub(crate) fn unused_rules(exact: &[TableName], selection: &Selection, chosen: &
     let is_used = |which: &TablePattern| {
         Matcher::new(which).is_ok_and(|matcher| chosen.iter().any(|table| matcher.captures(&table.name).is_some()))
     };
-    Vec::from_iter(
-        rules_of(exact, selection)
-            .iter()
-            .map(|rule| rule.which.clone())
-            .filter(|which| !is_used(which)),
-    )
+    rules_of(exact, selection)
+        .iter()
+        .map(|rule| rule.which.clone())
+        .filter(|which| !is_used(which))
+        .collect()
 }
 
 /// Returns how a table with this name is replicated; `None` if the job does not select it.

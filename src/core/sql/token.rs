@@ -253,7 +253,7 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
 /// Maps each byte offset in `read`, the result of `characters`, to the corresponding offset in the original `text`.
 pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Vec<usize> {
     if text == read.as_bytes() {
-        return Vec::from_iter(0..=text.len());
+        return (0..=text.len()).collect();
     }
     let (bytes, mut offsets, mut at) = (encoding_of(client_collation).unwrap_or(Encoding::Single), Vec::new(), 0);
     for character in read.chars() {

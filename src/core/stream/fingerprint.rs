@@ -105,7 +105,10 @@ mod tests {
         for (server, number, commit_us) in [(1, 1, 10), (2, 1, 11), (1, 2, 12), (3, 1, 13), (4, 1, 14), (4, 2, 0)] {
             fingerprint.record(&gtid(server, number), commit_us);
         }
-        let kept = Vec::from_iter(fingerprint.iter().map(|(gtid, commit_us)| (gtid.clone(), commit_us)));
+        let kept: Vec<_> = fingerprint
+            .iter()
+            .map(|(gtid, commit_us)| (gtid.clone(), commit_us))
+            .collect();
         assert_eq!(kept, [(gtid(1, 2), 12), (gtid(3, 1), 13), (gtid(4, 1), 14)]);
         assert_eq!(fingerprint.to_string().parse(), Ok(fingerprint));
     }

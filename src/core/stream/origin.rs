@@ -85,12 +85,12 @@ impl Origin {
         if !text.starts_with("DROP") {
             return None;
         }
-        let markers = Vec::from_iter(
-            text.split('`')
-                .filter_map(|name| name.strip_prefix(MARKER_TABLE)?.split_once('_')),
-        );
+        let markers: Vec<_> = text
+            .split('`')
+            .filter_map(|name| name.strip_prefix(MARKER_TABLE)?.split_once('_'))
+            .collect();
         let key = markers.first()?.1.get(..KEY_DIGITS)?;
-        let servers = Vec::from_iter(markers.iter().map(|(server, _)| *server));
+        let servers: Vec<_> = markers.iter().map(|(server, _)| *server).collect();
         Some(Self::parse(&servers.join(","))?.signed(key))
     }
 

@@ -188,7 +188,7 @@ impl TransactionId {
             }
             .validated();
         }
-        match Vec::from_iter(text.split(':').map(str::trim))[..] {
+        match text.split(':').map(str::trim).collect::<Vec<_>>()[..] {
             [file, offset] if file.contains('.') => Self::at(file, parse_number(offset)?),
             [uuid, number] => Self::from_server(uuid, String::new(), number),
             [uuid, tag, number] => Self::from_server(uuid, parse_tag(tag)?, number),
@@ -203,7 +203,7 @@ impl TransactionId {
     }
 
     fn from_domain(text: &str) -> Result<Self, PositionError> {
-        if let [domain, server_id, number] = Vec::from_iter(text.split('-'))[..]
+        if let [domain, server_id, number] = text.split('-').collect::<Vec<_>>()[..]
             && let (Ok(domain), Ok(server_id)) = (domain.parse(), server_id.parse())
         {
             return Ok(Self::new(SourceId::Domain { domain, server_id }, parse_number(number)?));
@@ -550,9 +550,10 @@ fn fmt_range(source: &SourceId, (first, last): (u64, u64), f: &mut fmt::Formatte
         fmt_number(source, first, f)?;
         f.write_str("..")?;
     }
-    match first > 1 && !is_file {
-        true => write!(f, "{last}"),
-        false => fmt_number(source, last + u64::from(is_file), f),
+    if first > 1 && !is_file {
+        write!(f, "{last}")
+    } else {
+        fmt_number(source, last + u64::from(is_file), f)
     }
 }
 

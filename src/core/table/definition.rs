@@ -170,9 +170,10 @@ pub(crate) fn dependent_expressions(create_sql: &str, columns: &[&str]) -> Vec<D
     let lines = split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default();
     let found = |line: &str| {
         let is_check = is_check(line);
-        let (from, to) = match is_check {
-            true => (line.find(" CHECK ")?, line.len()),
-            false => generated_part(line)?,
+        let (from, to) = if is_check {
+            (line.find(" CHECK ")?, line.len())
+        } else {
+            generated_part(line)?
         };
         let rest = line.trim_start().trim_start_matches("CONSTRAINT ");
         let name = unquoted(&rest[..identifier_bytes(rest)?]);

@@ -54,7 +54,7 @@ impl ForeignKey {
                 on_update: action("UPDATE"),
             })
         };
-        let mut keys = Vec::from_iter(definition_lines(create_sql).into_iter().filter_map(read));
+        let mut keys: Vec<_> = definition_lines(create_sql).into_iter().filter_map(read).collect();
         keys.sort_by(|a, b| a.name.cmp(&b.name));
         keys
     }

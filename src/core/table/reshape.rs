@@ -46,7 +46,7 @@ pub(crate) fn follow_parent_columns(child: &mut TableSchema, parent: &TableName,
             .map_or(column, |(_, new)| new)
             .clone()
     };
-    let list = |columns: Vec<String>| Vec::from_iter(columns.iter().map(|column| quoted(column))).join(", ");
+    let list = |columns: Vec<String>| columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
     child.create_sql = with_lines(&child.create_sql, |line| {
         let Some((_, name)) = parent_of(line, &child.name.schema).filter(|(other, _)| other == parent) else {
             return Some(line.to_owned());

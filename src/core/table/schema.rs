@@ -143,13 +143,14 @@ pub struct Column {
 /// inserted into SQL unquoted.
 fn bare_word<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let word = Option::<String>::deserialize(deserializer)?;
-    match word
+    if word
         .iter()
         .flat_map(|word| word.bytes())
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     {
-        true => Ok(word),
-        false => Err(serde::de::Error::custom("invalid name of a character set or collation")),
+        Ok(word)
+    } else {
+        Err(serde::de::Error::custom("invalid name of a character set or collation"))
     }
 }
 

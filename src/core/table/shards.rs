@@ -352,7 +352,7 @@ mod tests {
                 target: &targets[targets.len() - 1],
                 before,
                 after: &after,
-                columns: &Vec::from_iter(after.columns.iter().map(outcome)),
+                columns: &after.columns.iter().map(outcome).collect::<Vec<_>>(),
                 others: &[("the other shard".into(), shards[1 - shard].clone())],
                 is_accepted: false,
             })?;

@@ -89,7 +89,7 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         is_computed || is_reshaped && part.kind == PartKind::Expression
     };
     let is_mapped_key = |part: &OutlinePart| map.is_some() && part.head == "FOREIGN KEY";
-    let mut extra = Vec::from_iter(target.parts.iter().filter(|part| !is_skipped(part)));
+    let mut extra: Vec<_> = target.parts.iter().filter(|part| !is_skipped(part)).collect();
     for part in &source.parts {
         let Some(columns) = part.columns.iter().map(target_name).collect() else {
             continue;

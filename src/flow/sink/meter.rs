@@ -517,10 +517,12 @@ impl State {
     }
 
     fn set_phase(&mut self) {
-        self.status.phase = match () {
-            () if !self.is_started => SinkPhase::Starting,
-            () if self.status.tables.iter().any(|table| table.state != "done") => SinkPhase::Copying,
-            () => SinkPhase::Streaming,
+        self.status.phase = if !self.is_started {
+            SinkPhase::Starting
+        } else if self.status.tables.iter().any(|table| table.state != "done") {
+            SinkPhase::Copying
+        } else {
+            SinkPhase::Streaming
         };
     }
 }

@@ -264,7 +264,10 @@ impl KafkaClient {
     /// it lists leaders before they are ready.
     async fn count_served(&self, names: &[String]) -> krafka::Result<Option<usize>> {
         let topics = self.existing_topics(names).await?;
-        let ends = Vec::from_iter(partitions_of(&topics).into_iter().map(|place| (place, OffsetSpec::Latest)));
+        let ends: Vec<_> = partitions_of(&topics)
+            .into_iter()
+            .map(|place| (place, OffsetSpec::Latest))
+            .collect();
         let answers = self.admin.list_offsets(ends, Default::default()).await?;
         Ok(answers.values().all(Result::is_ok).then_some(topics.len()))
     }

@@ -32,7 +32,12 @@ const COPIED_PRIVILEGES: [&str; 18] = [
 ];
 
 pub(super) fn text_list(names: &[String]) -> String {
-    Vec::from_iter(names.iter().map(|name| quote::text(name)).chain(["NULL".to_owned()])).join(", ")
+    names
+        .iter()
+        .map(|name| quote::text(name))
+        .chain(["NULL".to_owned()])
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 pub(super) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
@@ -80,15 +85,14 @@ pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject
 }
 
 pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
-    match session.flavor().has_dynamic_privileges() {
-        true => {
-            grantees(
-                session,
-                "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
-            )
-            .await
-        }
-        false => Ok(Vec::new()),
+    if session.flavor().has_dynamic_privileges() {
+        grantees(
+            session,
+            "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
+        )
+        .await
+    } else {
+        Ok(Vec::new())
     }
 }
 
@@ -137,7 +141,11 @@ pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas:
             grants.extend(grants_of(session, &holder, schema).await?);
         }
     }
-    let (account, tls_details, grants) = (account.clone(), [cipher, issuer, subject], Vec::from_iter(grants));
+    let (account, tls_details, grants) = (
+        account.clone(),
+        [cipher, issuer, subject],
+        grants.into_iter().collect::<Vec<_>>(),
+    );
     Ok(AccountDefinition {
         account,
         plugin,
@@ -156,12 +164,13 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
     let (user, host, name) = (quote::text(&holder.name), quote::text(&holder.scope), quote::text(schema));
     let grantee = format!("GRANTEE = {}", quote::text(&format!("'{}'@'{}'", holder.name, holder.scope)));
     let of_objects = format!("{grantee} AND TABLE_SCHEMA = {name}");
-    let is_revoked = match session.flavor().has_dynamic_privileges() {
-        true => format!(
+    let is_revoked = if session.flavor().has_dynamic_privileges() {
+        format!(
             "EXISTS (SELECT 1 FROM mysql.user WHERE (user, host) = ({user}, {host}) \
              AND JSON_CONTAINS(User_attributes->'$.Restrictions[*].Database', JSON_QUOTE({name})))"
-        ),
-        false => "FALSE".to_owned(),
+        )
+    } else {
+        "FALSE".to_owned()
     };
     let queries = [
         format!(
@@ -243,7 +252,10 @@ fn attributes(account: &AccountDefinition) -> String {
         "" => "NONE".to_owned(),
         "ANY" => "SSL".to_owned(),
         "X509" => "X509".to_owned(),
-        _ => Vec::from_iter(details.map(|(clause, value)| format!("{clause} {}", literal(value)))).join(" AND "),
+        _ => details
+            .map(|(clause, value)| format!("{clause} {}", literal(value)))
+            .collect::<Vec<_>>()
+            .join(" AND "),
     };
     let hash = if account.authentication.is_empty() {
         String::new()

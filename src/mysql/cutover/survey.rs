@@ -90,8 +90,11 @@ async fn survey_accounts(
             is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
             body: program.body.clone(),
         });
-    survey.unfenced = unfenced(&Vec::from_iter(stored), schemas);
-    let own_programs = Vec::from_iter(programs.iter().filter(|program| schemas.contains(&program.object.scope)));
+    survey.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
+    let own_programs: Vec<_> = programs
+        .iter()
+        .filter(|program| schemas.contains(&program.object.scope))
+        .collect();
     if !grants.has_global("SYSTEM_USER") {
         let protected = own_programs
             .iter()
@@ -99,7 +102,11 @@ async fn survey_accounts(
         survey.protected = protected.map(|program| program.object.clone()).collect();
     }
     let writers = accounts::with_privileges(session, schemas, WRITES).await?;
-    let writers = Vec::from_iter(writers.iter().filter(is_other).filter(|account| privileged.contains(account)));
+    let writers: Vec<_> = writers
+        .iter()
+        .filter(is_other)
+        .filter(|account| privileged.contains(account))
+        .collect();
     let connected = session
         .rows::<String>("SELECT DISTINCT USER FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%'")
         .await?;

@@ -42,13 +42,18 @@ impl Hosting {
         let has = |name: &str| variables.contains_key(name);
         let is_at = |domain: &str| address.to_lowercase().contains(&format!(".{domain}:"));
         let basedir = variables.get("basedir").map_or("", String::as_str);
-        match () {
-            () if has("aurora_version") || basedir.contains("/rdsdbbin/oscar") => Self::Aurora,
-            () if basedir.contains("/rdsdbbin/") || is_at("rds.amazonaws.com") => Self::Rds,
-            () if has("cloudsql_iam_authentication") || version.contains("-google") => Self::CloudSql,
-            () if has("aad_auth_only") || version.contains("-azure") || is_at("database.azure.com") => Self::Azure,
-            () if has("rds_release_date") || is_at("rds.aliyuncs.com") => Self::Aliyun,
-            () => Self::SelfManaged,
+        if has("aurora_version") || basedir.contains("/rdsdbbin/oscar") {
+            Self::Aurora
+        } else if basedir.contains("/rdsdbbin/") || is_at("rds.amazonaws.com") {
+            Self::Rds
+        } else if has("cloudsql_iam_authentication") || version.contains("-google") {
+            Self::CloudSql
+        } else if has("aad_auth_only") || version.contains("-azure") || is_at("database.azure.com") {
+            Self::Azure
+        } else if has("rds_release_date") || is_at("rds.aliyuncs.com") {
+            Self::Aliyun
+        } else {
+            Self::SelfManaged
         }
     }
 

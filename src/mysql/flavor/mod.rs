@@ -151,7 +151,12 @@ impl Flavor {
         let is_known = |assignment: &&str| self.has_variable(assignment.split(' ').next().unwrap_or_default());
         format!(
             "SET SESSION {}",
-            Vec::from_iter(assignments.iter().map(S::as_ref).filter(is_known)).join(", ")
+            assignments
+                .iter()
+                .map(S::as_ref)
+                .filter(is_known)
+                .collect::<Vec<_>>()
+                .join(", ")
         )
     }
 
@@ -373,9 +378,10 @@ impl Flavor {
 
     /// Removes `REFERENCES` clauses from column definitions if this server ignores them, as MySQL before 9.0 does.
     pub(crate) fn without_ignored_keys(self, text: &[u8], reading: ParseMode) -> Vec<u8> {
-        match self.is_mariadb() || self.version >= 90_000 {
-            true => text.to_vec(),
-            false => rewrite::without_ignored_keys(text, reading, IgnoredKeys::Inline),
+        if self.is_mariadb() || self.version >= 90_000 {
+            text.to_vec()
+        } else {
+            rewrite::without_ignored_keys(text, reading, IgnoredKeys::Inline)
         }
     }
 
@@ -471,17 +477,19 @@ impl Flavor {
 
     /// A query for the names of all collations.
     pub(crate) fn collation_list(self) -> &'static str {
-        match self.is_mariadb_from(101_000) {
-            true => "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
-            false => "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
+        if self.is_mariadb_from(101_000) {
+            "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"
+        } else {
+            "SELECT COLLATION_NAME FROM information_schema.COLLATIONS"
         }
     }
 
     /// Completes the output of `SHOW CREATE TABLE`, so that it means the same on every server.
     pub(crate) fn explicit_definition(self, create_sql: String) -> String {
-        match self.is_mysql_5_7() {
-            true => dialect::with_utf8mb4_collation(&create_sql, DdlSession::default().parse_mode()),
-            false => create_sql,
+        if self.is_mysql_5_7() {
+            dialect::with_utf8mb4_collation(&create_sql, DdlSession::default().parse_mode())
+        } else {
+            create_sql
         }
     }
 

@@ -301,7 +301,11 @@ pub(in crate::mysql) fn inconclusive(severity: Severity, id: ErrorCode, object: 
 
 /// Returns the `GRANT` statement that gives the session's account the missing privileges.
 pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
-    let privileges = Vec::from_iter(privileges.split(", ").map(|privilege| grants.name_of(privilege))).join(", ");
+    let privileges = privileges
+        .split(", ")
+        .map(|privilege| grants.name_of(privilege))
+        .collect::<Vec<_>>()
+        .join(", ");
     format!("GRANT {privileges} ON {on} TO {}", grants.account())
 }
 

@@ -44,19 +44,19 @@ async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings
     let (ignores_case, logs_updates, is_read_only) = session.first::<(bool, bool, bool)>(sql).await?.unwrap_or_default();
     // The replication channels matter in two cases: the server does not log replicated changes, or it is a replica whose channel
     // filters could drop the loop guard's marks. On a primary, the marks are written locally.
-    let channels = match logs_updates && !(has_loop_guard && is_read_only) {
-        true => Vec::new(),
-        false => session.running_replica_channels().await?,
+    let channels = if logs_updates && !(has_loop_guard && is_read_only) {
+        Vec::new()
+    } else {
+        session.running_replica_channels().await?
     };
     // A node of a Galera cluster applies the other nodes' writes without a channel.
     let is_galera = !logs_updates && session.globals(&["wsrep_on"]).await?.values().any(|value| value == "ON");
     let of_channels = |columns: [&str; 3]| {
-        Vec::from_iter(
-            channels
-                .iter()
-                .flat_map(|row| columns.map(|name| schemas(row, name)))
-                .flatten(),
-        )
+        channels
+            .iter()
+            .flat_map(|row| columns.map(|name| schemas(row, name)))
+            .flatten()
+            .collect::<Vec<_>>()
     };
     Ok(LogSettings {
         binlog_filter: SchemaFilter {

@@ -324,9 +324,10 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
 fn check_json(source: &SourceFacts, target: Flavor) -> Option<Finding> {
     let of_table = |table: &TableFacts| {
         let json = table.columns.iter().filter(|column| column.kind == ColumnKind::Json);
-        Vec::from_iter(json.map(|column| format!("{}.{}", table.source, column.name)))
+        json.map(|column| format!("{}.{}", table.source, column.name))
+            .collect::<Vec<_>>()
     };
-    let columns = Vec::from_iter(source.tables.iter().flat_map(of_table));
+    let columns: Vec<_> = source.tables.iter().flat_map(of_table).collect();
     (!target.has_json_type() && !columns.is_empty()).then(|| {
         let (found, expected) = (
             format!("{target} has no JSON type for {}", list(&columns)),

@@ -132,7 +132,10 @@ pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: Position
         ("two-way replication (`loop`)", spec.has_loop_guard()),
         ("a relay log (`relay`)", spec.source.relay_bytes.is_some()),
     ];
-    let used = Vec::from_iter(features.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)));
+    let used: Vec<_> = features
+        .into_iter()
+        .filter_map(|(name, is_used)| is_used.then_some(name))
+        .collect();
     gtid_finding("source", &used, flavor, form)
 }
 

@@ -82,9 +82,10 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
     if severity == Severity::Ok {
         return Ok(vec![Finding::ok(RETENTION.0, object, found)]);
     }
-    let fix = match flavor.has_variable("binlog_expire_logs_seconds") || hosting != Hosting::SelfManaged {
-        true => flavor.advice("binlog_expire_logs_seconds", wanted),
-        false => flavor.advice("expire_logs_days", wanted.div_ceil(86_400)),
+    let fix = if flavor.has_variable("binlog_expire_logs_seconds") || hosting != Hosting::SelfManaged {
+        flavor.advice("binlog_expire_logs_seconds", wanted)
+    } else {
+        flavor.advice("expire_logs_days", wanted.div_ceil(86_400))
     };
     let copy = copy_seconds(bytes, spec.link.rate_bytes);
     Ok(vec![Finding::bad(
@@ -264,10 +265,14 @@ pub(super) async fn check_chain(
         ));
     }
     let schemas = meta_schemas(session).await?;
-    let found = match schemas.is_empty() {
-        true if grants.has_global("SELECT") => "none".to_owned(),
-        true => format!("none in schema {schema}; other schemas are not visible to this account"),
-        false => format!("no job writes to this job's tables, according to schema {}", list(&schemas)),
+    let found = if schemas.is_empty() {
+        if grants.has_global("SELECT") {
+            "none".to_owned()
+        } else {
+            format!("none in schema {schema}; other schemas are not visible to this account")
+        }
+    } else {
+        format!("no job writes to this job's tables, according to schema {}", list(&schemas))
     };
     Ok(Finding::ok(ErrorCode::JobsWritingToSource, object, found))
 }

@@ -206,7 +206,7 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
         .usable
         .iter()
         .filter(|table| table.definition.iter().any(|sql| sql.lines().any(is_doubtful)));
-    let names = Vec::from_iter(doubtful.map(|table| table.source.to_string()));
+    let names: Vec<_> = doubtful.map(|table| table.source.to_string()).collect();
     (!flavor.prints_every_character() && !names.is_empty()).then(|| {
         let found = format!(
             "a `?` in a default or an expression of {}; it may represent an emoji, because {flavor} prints emoji as `?`",
@@ -415,12 +415,19 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
 /// Reports foreign keys whose parent table is not in the job, and so is not updated on the target.
 pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
     let object = "foreign keys of the source";
-    let outside = Vec::from_iter(tables.parents.iter().filter(|(_, parent)| !tables.chosen.contains(parent)));
+    let outside: Vec<_> = tables
+        .parents
+        .iter()
+        .filter(|(_, parent)| !tables.chosen.contains(parent))
+        .collect();
     if outside.is_empty() {
         return Finding::ok(ErrorCode::ParentTableNotInJob, object, "every parent table is in the job");
     }
     let fix = "add the parent tables to the job's [[tables]], or fill them on the target in another way";
-    let found = Vec::from_iter(outside.iter().map(|(child, parent)| format!("{child} refers to {parent}")));
+    let found: Vec<_> = outside
+        .iter()
+        .map(|(child, parent)| format!("{child} refers to {parent}"))
+        .collect();
     let expected = "parent tables in the job: otherwise rows on the target may refer to missing parent rows";
     Finding::bad(
         Severity::Warn,

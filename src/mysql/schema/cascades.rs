@@ -13,11 +13,10 @@ use crate::mysql::session::Session;
 
 /// The foreign keys of a table with CASCADE or SET NULL.
 pub(crate) async fn read(session: &mut Session, name: &TableName, create_sql: &str) -> Result<Vec<Cascade>, Error> {
-    let keys = Vec::from_iter(
-        ForeignKey::all(create_sql, &name.schema)
-            .into_iter()
-            .filter(ForeignKey::cascades),
-    );
+    let keys: Vec<_> = ForeignKey::all(create_sql, &name.schema)
+        .into_iter()
+        .filter(ForeignKey::cascades)
+        .collect();
     let is_unlogged = !keys.is_empty() && has_unlogged_cascades(session).await?;
     let cascade = |key: ForeignKey| Cascade {
         constraint: key.name,

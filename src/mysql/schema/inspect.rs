@@ -237,9 +237,10 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &mut SchemaIn
     let key = choose_key(&indexes, &columns);
     let used = key.as_ref().map(|key| key.index.clone());
     let create_sql = exact_text::with_labels(&print(session, name).await?, &columns);
-    let defaults = match session.flavor().has_usable_minimal_images() {
-        true => Some(defaults::read(session, name, &columns, &create_sql).await?),
-        false => None,
+    let defaults = if session.flavor().has_usable_minimal_images() {
+        Some(defaults::read(session, name, &columns, &create_sql).await?)
+    } else {
+        None
     };
     let cascades = cascades::read(session, name, &create_sql).await?;
     Ok(TableSchema {
@@ -415,21 +416,21 @@ fn column(table: &TableName, row: &mut mysql_async::Row) -> Result<Column, Error
         fsp: take::<Option<u64>>(row, 10).unwrap_or(0),
     };
     let name: String = take(row, 0);
-    let kind = kind(&described).ok_or_else(|| Error::Unsuitable {
+    let kind =
+        kind(&described).ok_or_else(|| {
+            Error::Unsuitable {
         object: format!("{table}.{name}"),
         found: format!("type {}", described.column_type).into(),
         expected:
             "a MySQL type, or MariaDB's UUID, INET4 or INET6. The column must not be COMPRESSED, and temporal columns must use \
              the format of MySQL 5.6.4 or later"
                 .into(),
-        fix: match described.column_type.contains("/*") {
-            true => format!(
+        fix: if described.column_type.contains("/*") { format!(
                 "define the column without COMPRESSED, or convert old temporal columns: ALTER TABLE {} FORCE",
                 quote::table(table)
-            ),
-            false => "exclude the table from the job".into(),
-        },
-    })?;
+            ) } else { "exclude the table from the job".into() },
+    }
+        })?;
     let extra: String = take(row, 4);
     Ok(Column {
         name,

@@ -145,9 +145,10 @@ impl<'a> Applier<'a> {
     /// Returns whether the group is full. Parallel groups may be larger than a group that runs alone, so that more changes to the
     /// same row can be combined.
     fn is_group_full(&self) -> bool {
-        match self.target.may_submit_groups() {
-            true => self.grouper.is_full_at(self.target.queue().group_weight()),
-            false => self.grouper.is_full(),
+        if self.target.may_submit_groups() {
+            self.grouper.is_full_at(self.target.queue().group_weight())
+        } else {
+            self.grouper.is_full()
         }
     }
 
@@ -445,9 +446,10 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if !(self.is_group_full() || self.grouper.is_full() && items.is_empty()) {
-            return match items.is_empty() && self.target.queue().is_empty() {
-                true => self.commit().await,
-                false => Ok(()),
+            return if items.is_empty() && self.target.queue().is_empty() {
+                self.commit().await
+            } else {
+                Ok(())
             };
         }
         if !self.target.may_submit_groups() {
@@ -664,7 +666,7 @@ impl<'a> Applier<'a> {
         };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
         self.target.clear_tables(stop).await?;
-        self.refresh_tables(&Vec::from_iter(tables.changed().map(|(at, _)| at)))
+        self.refresh_tables(&tables.changed().map(|(at, _)| at).collect::<Vec<_>>())
             .await?;
         self.report.meter().set_activity(None);
         let mut added = TransactionSet::default();

@@ -66,9 +66,10 @@ impl TargetTable {
             return self.sql.effect(effect, limits, check);
         };
         let is_wanted = events.are_necessary() || (events.are_preferred() && self.gains_from_events(effect, rows_min)?);
-        let folded = match is_wanted && (check == RowCheck::Key || effect.partials.is_empty()) {
-            true => events.statements(effect, limits)?,
-            false => None,
+        let folded = if is_wanted && (check == RowCheck::Key || effect.partials.is_empty()) {
+            events.statements(effect, limits)?
+        } else {
+            None
         };
         let mut statements = match folded {
             Some(folded) => {

@@ -39,11 +39,10 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Selec
     } else {
         candidates(session, spec).await?
     };
-    let found = Vec::from_iter(
-        found
-            .into_iter()
-            .filter(|table| session.allowed_schemas().allows(&table.schema)),
-    );
+    let found: Vec<_> = found
+        .into_iter()
+        .filter(|table| session.allowed_schemas().allows(&table.schema))
+        .collect();
     let protected = ProtectedSchemas::for_job(spec.sink.meta_schema());
     let empty = match spec.source.start {
         StartPoint::SnapshotOnly => EmptyRules::Refused,
@@ -79,7 +78,7 @@ async fn not_yet_created(session: &mut Session, spec: &JobSpec, named: &[Selecte
             .as_ref()
             .is_none_or(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_))))
     };
-    let names = Vec::from_iter(named.iter().filter(is_exact).map(|table| table.name.clone()));
+    let names: Vec<_> = named.iter().filter(is_exact).map(|table| table.name.clone()).collect();
     let mut absent = BTreeSet::new();
     if spec.source.start == StartPoint::SnapshotOnly {
         return Ok(absent);

@@ -146,9 +146,10 @@ impl Interleaver {
     fn guarded(&self, origin: Origin, gtid: &TransactionId) -> Origin {
         let Some(target) = &self.guarded_target else { return origin };
         let origin = origin.with_gtid_server(gtid);
-        match self.former_targets.iter().any(|server| origin.contains(server)) {
-            true => origin.through(target),
-            false => origin,
+        if self.former_targets.iter().any(|server| origin.contains(server)) {
+            origin.through(target)
+        } else {
+            origin
         }
     }
 

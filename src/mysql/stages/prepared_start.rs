@@ -89,9 +89,10 @@ pub(crate) async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
 async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
     let rows = match session.rows::<(i64, i64, i64, Vec<u8>)>("XA RECOVER").await {
         Err(error) if error.server_code() == Some(XA_RECOVER_REFUSED) => {
-            return match is_xa_used(session).await? {
-                true => Err(missing_privilege(session.address())),
-                false => Ok(Vec::new()),
+            return if is_xa_used(session).await? {
+                Err(missing_privilege(session.address()))
+            } else {
+                Ok(Vec::new())
             };
         }
         rows => rows?,

@@ -512,12 +512,11 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
     if purged.is_empty() {
         return Ok(());
     }
-    let skip = match purged.transactions().is_some_and(|count| count <= SKIPS_MAX as u64) {
-        true => {
-            "if these transactions changed no table of the job, run `peer skip JOB GTID --reason TEXT` for each of them, and \
+    let skip = if purged.transactions().is_some_and(|count| count <= SKIPS_MAX as u64) {
+        "if these transactions changed no table of the job, run `peer skip JOB GTID --reason TEXT` for each of them, and \
              then `peer restart JOB`. Otherwise "
-        }
-        false => "",
+    } else {
+        ""
     };
     Err(Error::Unsuitable {
         object: session.address().to_owned(),

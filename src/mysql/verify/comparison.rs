@@ -363,12 +363,12 @@ impl<'a> TableComparison<'a> {
     /// Compares a keyless table bucket by bucket. Concurrent writes affect only some buckets at a time, so a bucket without a
     /// real difference will match at some point.
     async fn compare_buckets(&mut self, rows: u64) -> Result<(), FlowError> {
-        let buckets = Vec::from_iter(
-            self.confirm_differences(vec![RowsRequest::Buckets])
-                .await?
-                .into_iter()
-                .filter_map(|found| found.key),
-        );
+        let buckets: Vec<_> = self
+            .confirm_differences(vec![RowsRequest::Buckets])
+            .await?
+            .into_iter()
+            .filter_map(|found| found.key)
+            .collect();
         let at_once = (BUCKET_ROWS_MAX * 4096 / rows.max(1)).max(1) as usize;
         if buckets.len().div_ceil(at_once) > BUCKET_LISTS_MAX {
             self.abort_if_recopied().await?;
@@ -541,11 +541,12 @@ impl<'a> TableComparison<'a> {
     /// Ends the comparison if the job is copying the table again, because differences are expected during a copy.
     async fn abort_if_recopied(&mut self) -> Result<(), FlowError> {
         self.is_copied_again = (self.args.is_copied_again)(self.table.name.clone()).await?;
-        match self.is_copied_again {
-            true => Err(FlowError::Ended {
+        if self.is_copied_again {
+            Err(FlowError::Ended {
                 while_: "both sides were being compared, because the table is being copied again",
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

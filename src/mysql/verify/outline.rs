@@ -140,7 +140,7 @@ fn column_part((name, kind, collation, is_required, default, extra, generation):
     part(
         "column".to_owned(),
         Some(name),
-        Vec::from_iter(words.into_iter().flatten()).join(" ").as_bytes(),
+        words.into_iter().flatten().collect::<Vec<_>>().join(" ").as_bytes(),
     )
 }
 

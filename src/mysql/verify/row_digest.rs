@@ -96,7 +96,7 @@ impl RowDigester {
                 let condition = format!(
                     "LEFT({}, {BUCKET_DIGITS}) IN ({})",
                     self.digest,
-                    Vec::from_iter(names).join(", ")
+                    names.collect::<Vec<_>>().join(", ")
                 );
                 answer.rows = self.rows(&condition).await?;
             }

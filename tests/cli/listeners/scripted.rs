@@ -218,14 +218,16 @@ fn planned(text: &str) -> PlanView {
             "peer purge orders first",
         )
     };
-    let (result, differences, faults) = match () {
-        () if text.contains("moved") => (
+    let (result, differences, faults) = if text.contains("moved") {
+        (
             PlanResult::Refused,
             vec![difference("source.endpoint.host", "refused")],
             vec![fault()],
-        ),
-        () if text.contains("other") => (PlanResult::Update, vec![difference("link.rate_bytes", "restart")], Vec::new()),
-        () => (PlanResult::Unchanged, Vec::new(), Vec::new()),
+        )
+    } else if text.contains("other") {
+        (PlanResult::Update, vec![difference("link.rate_bytes", "restart")], Vec::new())
+    } else {
+        (PlanResult::Unchanged, Vec::new(), Vec::new())
     };
     PlanView {
         name: "orders".to_owned(),

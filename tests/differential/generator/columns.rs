@@ -71,7 +71,7 @@ impl Generator<'_, '_> {
     pub(super) fn alter_table(&mut self) -> Option<()> {
         let table = self.table(|_| true)?;
         let count = if self.chance(30) { 2 + self.random.below(2) } else { 1 };
-        let mut clauses = Vec::from_iter((0..count).filter_map(|_| self.clause(&table)));
+        let mut clauses: Vec<_> = (0..count).filter_map(|_| self.clause(&table)).collect();
         if self.sometimes("rename", 6) {
             clauses.push(format!("RENAME TO {}", self.free_name()));
         }
@@ -206,12 +206,13 @@ impl Generator<'_, '_> {
             1 => "ENUM('a','b','groß') DEFAULT 'groß'".to_owned(),
             _ => "VARCHAR(20) DEFAULT 'groß'".to_owned(),
         };
-        let sql = match self.chance(50) {
-            true => format!("ALTER TABLE {} ADD COLUMN {column} {definition}", table.name),
-            false => format!(
+        let sql = if self.chance(50) {
+            format!("ALTER TABLE {} ADD COLUMN {column} {definition}", table.name)
+        } else {
+            format!(
                 "CREATE TABLE {} (id INT PRIMARY KEY, {column} {definition})",
                 self.free_name()
-            ),
+            )
         };
         self.trial.run("SET NAMES latin1");
         self.trial.append(&sql);

@@ -59,11 +59,14 @@ impl Generator<'_, '_> {
     }
 
     fn row(&mut self, table: &Table, id: &str) -> String {
-        let value = |column: &Column| match column.name == table.key().name {
-            true => id.to_owned(),
-            false => self.value(table, column),
+        let value = |column: &Column| {
+            if column.name == table.key().name {
+                id.to_owned()
+            } else {
+                self.value(table, column)
+            }
         };
-        format!("({})", Vec::from_iter(table.writable_columns().map(value)).join(", "))
+        format!("({})", table.writable_columns().map(value).collect::<Vec<_>>().join(", "))
     }
 
     pub(super) fn insert(&mut self, table: &Table, count: u64) -> String {
@@ -91,7 +94,7 @@ impl Generator<'_, '_> {
             None if column.is_integer() || column.data_type.starts_with("var") => "i".to_owned(),
             _ => self.value(table, column),
         };
-        let values = Vec::from_iter(table.writable_columns().map(value)).join(", ");
+        let values = table.writable_columns().map(value).collect::<Vec<_>>().join(", ");
         let numbers = format!("WITH RECURSIVE n (i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n WHERE i < {last})");
         let (name, columns) = (&table.name, column_list(table));
         self.trial
@@ -121,9 +124,10 @@ impl Generator<'_, '_> {
         }
         let id = self.pick(referenced).or_else(|| self.existing_id(table))?;
         let (name, key) = (&table.name, &table.key().name);
-        Some(match self.chance(60) {
-            true => format!("DELETE FROM {name} WHERE {key} = {id}"),
-            false => format!("UPDATE {name} SET {key} = {} WHERE {key} = {id}", self.new_id()),
+        Some(if self.chance(60) {
+            format!("DELETE FROM {name} WHERE {key} = {id}")
+        } else {
+            format!("UPDATE {name} SET {key} = {} WHERE {key} = {id}", self.new_id())
         })
     }
 
@@ -164,7 +168,15 @@ impl Generator<'_, '_> {
         let (name, key, column) = (&table.name, &table.key().name, self.pick(&table.unique_columns)?);
         let sql = format!("SELECT {key}, QUOTE({column}) FROM {name} WHERE {column} IS NOT NULL ORDER BY 1, 2 LIMIT 2");
         let sql = self.trial.expand(&sql);
-        let values = Vec::from_iter(self.trial.reader().try_rows(&sql).ok()?.into_iter().flatten().flatten());
+        let values: Vec<_> = self
+            .trial
+            .reader()
+            .try_rows(&sql)
+            .ok()?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
         let [first, first_value, second, second_value] = &values[..] else {
             return None;
         };
@@ -190,5 +202,9 @@ impl Generator<'_, '_> {
 }
 
 fn column_list(table: &Table) -> String {
-    Vec::from_iter(table.writable_columns().map(|column| column.name.as_str())).join(", ")
+    table
+        .writable_columns()
+        .map(|column| column.name.as_str())
+        .collect::<Vec<_>>()
+        .join(", ")
 }

@@ -183,7 +183,7 @@ impl Generator<'_, '_> {
     }
 
     fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
-        let mut items = Vec::from_iter(items);
+        let mut items: Vec<_> = items.into_iter().collect();
         (!items.is_empty()).then(|| items.swap_remove(self.random.below(items.len() as u64) as usize))
     }
 
@@ -207,7 +207,7 @@ impl Generator<'_, '_> {
 
     fn table_without_foreign_keys(&mut self) -> Option<Table> {
         let is_unrelated = |table: &&Table| table.foreign_keys.is_empty() && self.children(table).is_empty();
-        let tables = Vec::from_iter(self.tables.iter().filter(is_unrelated).cloned());
+        let tables: Vec<_> = self.tables.iter().filter(is_unrelated).cloned().collect();
         self.pick(tables)
     }
 

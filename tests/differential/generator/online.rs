@@ -95,12 +95,12 @@ impl Generator<'_, '_> {
         // SHOW CREATE TABLE, which the tool copies, prints some characters as `?`.
         let is_suitable =
             |table: &Table| !table.primary_key.is_empty() && !refers_to_itself(table) && !table.definition.contains('?');
-        let parents = Vec::from_iter(
-            self.tables
-                .iter()
-                .filter(|table| is_suitable(table) && !self.children(table).is_empty())
-                .cloned(),
-        );
+        let parents: Vec<_> = self
+            .tables
+            .iter()
+            .filter(|table| is_suitable(table) && !self.children(table).is_empty())
+            .cloned()
+            .collect();
         let table = self.pick(parents).or_else(|| self.table(is_suitable))?;
         let (schema, bare, key) = (table.schema(), table.bare_name(), &table.key().name);
         let name = format!("`{schema}`.`{bare}`");
@@ -122,13 +122,12 @@ impl Generator<'_, '_> {
             )
         };
         let matches = |left: &str, right: &str| {
-            Vec::from_iter(
-                table
-                    .primary_key
-                    .iter()
-                    .map(|column| format!("{left}.{column} <=> {right}.{column}")),
-            )
-            .join(" AND ")
+            table
+                .primary_key
+                .iter()
+                .map(|column| format!("{left}.{column} <=> {right}.{column}"))
+                .collect::<Vec<_>>()
+                .join(" AND ")
         };
         let delete = format!("DELETE IGNORE FROM {new} WHERE {}", matches(&new, "OLD"));
         let replace = format!("REPLACE INTO {new} ({columns}) VALUES (NEW.{values})");
@@ -178,7 +177,7 @@ impl Generator<'_, '_> {
                     key.name, key.column, key.parent, key.parent_column, key.actions
                 )
             });
-            let sql = format!("ALTER TABLE {} {}", child.name, Vec::from_iter(keys).join(", "));
+            let sql = format!("ALTER TABLE {} {}", child.name, keys.collect::<Vec<_>>().join(", "));
             // Orphans make the checked form fail. The tool then has `--no-check-foreign-keys`.
             self.trial.append(&sql) || {
                 self.trial.append("SET foreign_key_checks = 0");

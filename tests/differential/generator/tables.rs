@@ -10,7 +10,7 @@ impl Generator<'_, '_> {
     /// Names come from a small set, so that a name often means different tables over time.
     fn free_name_in(&mut self, schema: &str) -> String {
         let names = (1..=8).map(|number| format!("{schema}.t{number}"));
-        let free = Vec::from_iter(names.filter(|name| self.named(name).is_none()).take(3));
+        let free: Vec<_> = names.filter(|name| self.named(name).is_none()).take(3).collect();
         self.pick(free).unwrap_or_else(|| self.fresh(&format!("{schema}.u")))
     }
 
@@ -96,9 +96,10 @@ impl Generator<'_, '_> {
 
     pub(super) fn create_select(&mut self) -> Option<()> {
         let (model, name) = (self.table(|_| true)?, self.free_name());
-        let key = match self.sometimes("keyless", 40) {
-            true => String::new(),
-            false => format!(" (PRIMARY KEY ({}))", model.key().name),
+        let key = if self.sometimes("keyless", 40) {
+            String::new()
+        } else {
+            format!(" (PRIMARY KEY ({}))", model.key().name)
         };
         self.ddl(&format!("CREATE TABLE {name}{key} AS SELECT * FROM {}", model.name));
         Some(())
@@ -123,9 +124,10 @@ impl Generator<'_, '_> {
 
     pub(super) fn drop_table(&mut self) -> Option<()> {
         let table = self.table(|_| true)?.name;
-        let sql = match self.chance(30) {
-            true => format!("DROP TABLE IF EXISTS {}, {table}", self.free_name()),
-            false => format!("DROP TABLE {table}"),
+        let sql = if self.chance(30) {
+            format!("DROP TABLE IF EXISTS {}, {table}", self.free_name())
+        } else {
+            format!("DROP TABLE {table}")
         };
         self.ddl(&sql);
         Some(())
@@ -154,9 +156,10 @@ impl Generator<'_, '_> {
     }
 
     fn action(&mut self) -> &'static str {
-        match self.sometimes("cascade", 75) {
-            true => self.one_of(&["CASCADE", "CASCADE", "SET NULL"]),
-            false => self.one_of(&["RESTRICT", "NO ACTION"]),
+        if self.sometimes("cascade", 75) {
+            self.one_of(&["CASCADE", "CASCADE", "SET NULL"])
+        } else {
+            self.one_of(&["RESTRICT", "NO ACTION"])
         }
     }
 
@@ -173,9 +176,10 @@ impl Generator<'_, '_> {
                 constraint += &format!(" ON {event} {}", self.action());
             }
         }
-        match self.sometimes("implicit-index", 25) {
-            true => vec![constraint],
-            false => vec![format!("KEY {} ({column})", self.fresh("ix")), constraint],
+        if self.sometimes("implicit-index", 25) {
+            vec![constraint]
+        } else {
+            vec![format!("KEY {} ({column})", self.fresh("ix")), constraint]
         }
     }
 
@@ -257,9 +261,10 @@ impl Generator<'_, '_> {
         let Some(table) = self.table(Table::is_partitioned) else {
             let table = self.table_without_foreign_keys()?;
             let (name, key) = (&table.name, &table.key().name);
-            match self.chance(75) {
-                true => self.ddl(&format!("ALTER TABLE {name} PARTITION BY RANGE ({key}) {RANGES}")),
-                false => self.ddl(&format!("ALTER TABLE {name} PARTITION BY HASH ({key}) PARTITIONS 2")),
+            if self.chance(75) {
+                self.ddl(&format!("ALTER TABLE {name} PARTITION BY RANGE ({key}) {RANGES}"))
+            } else {
+                self.ddl(&format!("ALTER TABLE {name} PARTITION BY HASH ({key}) PARTITIONS 2"))
             };
             return Some(());
         };

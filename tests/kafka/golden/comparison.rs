@@ -47,7 +47,7 @@ pub fn compare(file: &GoldenFile, schemas: bool, records: &[TextRecord], more: &
     let exceptions = [LISTED, more].concat();
     let (golden, ours) = (by_topic(file.records(schemas), schemas), by_topic(records, schemas));
     let mut comparison = Comparison::default();
-    for topic in BTreeSet::from_iter(golden.keys().chain(ours.keys())) {
+    for topic in golden.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
         let [golden, ours] = [&golden, &ours].map(|topics| topics.get(topic).map_or(&[][..], Vec::as_slice));
         let expected = comparison.without_absent(file, golden, &exceptions);
         if expected.len() != ours.len() {
@@ -225,8 +225,8 @@ fn differences<'a>(golden: &Scalars<'a>, ours: &Scalars<'a>) -> Vec<(String, &'a
     if golden == ours {
         return Vec::new();
     }
-    let [expected, found] = [golden, ours].map(|scalars| BTreeMap::from_iter(scalars.iter().cloned()));
-    let paths = BTreeSet::from_iter(expected.keys().chain(found.keys()));
+    let [expected, found] = [golden, ours].map(|scalars| scalars.iter().cloned().collect::<BTreeMap<_, _>>());
+    let paths: BTreeSet<_> = expected.keys().chain(found.keys()).collect();
     let text = |side: &BTreeMap<String, &'a str>, path: &str| side.get(path).copied().unwrap_or("nothing");
     let texts = paths
         .into_iter()

@@ -108,11 +108,10 @@ impl GoldenJob {
 
     /// Returns the records that were compared.
     fn assert_equals(&self, file: &GoldenFile) -> Vec<TextRecord> {
-        let records = Vec::from_iter(
-            topics_of(file.records(true))
-                .into_iter()
-                .flat_map(|topic| self.records(topic)),
-        );
+        let records: Vec<_> = topics_of(file.records(true))
+            .into_iter()
+            .flat_map(|topic| self.records(topic))
+            .collect();
         let unexplained = compare(file, true, &records, &[("copy-order", Rule::Differs(copy_order))])
             .unexplained
             .join("\n");

@@ -206,9 +206,10 @@ impl Recorder {
             tables.push((before.as_ref().map(in_g), after.first().map(in_g)));
             self.tables.extend(after);
         }
-        let filled = match sql.contains(" SELECT ") {
-            true => self.copy(&self.tables[self.tables.len() - 1..]).await,
-            false => Vec::new(),
+        let filled = if sql.contains(" SELECT ") {
+            self.copy(&self.tables[self.tables.len() - 1..]).await
+        } else {
+            Vec::new()
         };
         std::iter::once(Step::Ddl { sql, kind, tables })
             .chain(filled.into_iter().map(Box::new).map(Step::Copy))

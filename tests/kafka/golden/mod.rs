@@ -159,7 +159,7 @@ async fn records_match_debezium_except_for_documented_differences() {
     for file in GoldenFile::all() {
         let [plain, with_schemas] =
             [false, true].map(|schemas| compare(&file, schemas, &Replay::run(input, &file, &file.spec(schemas)), &[]));
-        let listed = Vec::from_iter(&plain.listed | &with_schemas.listed);
+        let listed: Vec<_> = (&plain.listed | &with_schemas.listed).into_iter().collect();
         let names = if listed.is_empty() { "none".into() } else { listed.join(", ") };
         table += &format!(
             "| {} | {} | {} | {} | {names} |\n",

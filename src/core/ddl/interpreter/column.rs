@@ -208,9 +208,12 @@ impl ColumnDefinition {
         // is supported only if that leaves every label unchanged.
         let is_utf8 = |collation: &SqlCollation| collation.charset().starts_with("utf8");
         let is_wide = |collation: &SqlCollation| ["ucs2", "utf16", "utf16le", "utf32"].contains(&collation.charset());
-        let keeps = |label: &String| match label.is_ascii() {
-            true => !is_wide(&self.collation) && !is_wide(collation),
-            false => is_utf8(&self.collation) && is_utf8(collation) && collation.can_encode(label),
+        let keeps = |label: &String| {
+            if label.is_ascii() {
+                !is_wide(&self.collation) && !is_wide(collation)
+            } else {
+                is_utf8(&self.collation) && is_utf8(collation) && collation.can_encode(label)
+            }
         };
         if self.collation.charset() != collation.charset() && !self.data_type.labels().iter().all(keeps) {
             return Err(self.unsupported_labels(collation));

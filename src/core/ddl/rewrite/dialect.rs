@@ -88,11 +88,14 @@ pub(crate) fn from_mysql_5_7(text: &[u8], reading: ParseMode) -> Vec<u8> {
             let first = (at.saturating_sub(2)..at)
                 .find(|at| read.word(*at, "constraint"))
                 .unwrap_or(at);
-            Some(match () {
-                () if read.word(first - 1, "add") => (read.span(first - 1, last), NO_OPERATION.to_owned()),
-                () if read.is_sign(first - 1, ',') => (read.span(first - 1, last), String::new()),
-                () if read.is_sign(first - 1, '(') => (read.span(first, last + 1), String::new()),
-                () => (read.span(first, last), String::new()),
+            Some(if read.word(first - 1, "add") {
+                (read.span(first - 1, last), NO_OPERATION.to_owned())
+            } else if read.is_sign(first - 1, ',') {
+                (read.span(first - 1, last), String::new())
+            } else if read.is_sign(first - 1, '(') {
+                (read.span(first, last + 1), String::new())
+            } else {
+                (read.span(first, last), String::new())
             })
         };
         checks.filter_map(removal).collect()
@@ -111,18 +114,23 @@ pub(crate) fn from_mariadb<'a>(
     let text = edit(text, reading, |read| {
         let has_settings = read.word(0, "set") && read.word(1, "statement");
         let end = (0..read.tokens.len()).find(|at| has_settings && read.word(*at, "for"));
-        Vec::from_iter(end.map(|end| (read.span(0, end), String::new())))
+        end.map(|end| (read.span(0, end), String::new()))
+            .into_iter()
+            .collect::<Vec<_>>()
     });
     let text = edit(&text, reading, |read| {
         // Treat `CREATE OR REPLACE DATABASE` as `DROP DATABASE`. The target recreates the schema when its first table is created.
         let is_replaced =
             read.word(0, "create") && read.word(2, "replace") && read.is_any(3, &["database", "schema"]) && read.tokens.len() > 4;
-        Vec::from_iter(is_replaced.then(|| {
-            (
-                read.span(0, read.tokens.len() - 1),
-                format!("DROP DATABASE {}", read.text_of(4, 4)),
-            )
-        }))
+        is_replaced
+            .then(|| {
+                (
+                    read.span(0, read.tokens.len() - 1),
+                    format!("DROP DATABASE {}", read.text_of(4, 4)),
+                )
+            })
+            .into_iter()
+            .collect::<Vec<_>>()
     });
     let is_replace = |read: &Tokenized<'_>| read.word(0, "create") && read.word(2, "replace") && read.word(3, "table");
     let replaces_table = Tokenized::new(&text, reading).is_some_and(|read| is_replace(&read));
@@ -145,7 +153,7 @@ pub(crate) fn from_mariadb<'a>(
 pub(crate) fn for_mysql(text: &[u8], reading: ParseMode) -> Vec<u8> {
     edit(text, reading, |read| {
         let columns = read.columns();
-        let mut edits = Vec::from_iter(columns.iter().flat_map(|column| read.mysql_column(column)));
+        let mut edits: Vec<_> = columns.iter().flat_map(|column| read.mysql_column(column)).collect();
         edits.extend((1..read.tokens.len()).filter_map(|at| read.mysql_word(at)));
         let is_attribute = |at: &usize| {
             let is_named = matches!(read.tokens[*at].0, SqlToken::Quoted(_));
@@ -278,15 +286,17 @@ impl Tokenized<'_> {
     fn columns(&self) -> Vec<ColumnSpan> {
         let in_list = |open: usize| {
             let parts = self.closing(open).map_or_else(Vec::new, |close| self.list(open + 1, close));
-            Vec::from_iter(parts.into_iter().map(|(name, last)| (name, last, false)))
+            parts.into_iter().map(|(name, last)| (name, last, false)).collect::<Vec<_>>()
         };
         let mut found = self.column_list_end().and(self.body_at()).map_or_else(Vec::new, in_list);
         for (verb, last) in self.alter_clauses() {
             let name = verb + 1 + usize::from(self.word(verb + 1, "column")) + usize::from(self.word(verb, "change"));
-            match self.is_any(verb, &["add", "modify", "change"]) {
-                true if self.is_sign(name, '(') => found.extend(in_list(name)),
-                true => found.push((name, last, true)),
-                false => {}
+            if self.is_any(verb, &["add", "modify", "change"]) {
+                if self.is_sign(name, '(') {
+                    found.extend(in_list(name))
+                } else {
+                    found.push((name, last, true))
+                }
             }
         }
         let column = |(name, end, is_clause): (usize, usize, bool)| {
@@ -328,10 +338,12 @@ impl Tokenized<'_> {
             cuts.push((at + 1, at + 2));
             at += 2;
         }
-        let name = match () {
-            () if self.word(0, "truncate") => Some(1 + usize::from(self.word(1, "table"))),
-            () if self.is_any(0, &["alter", "rename"]) && self.is_any(at, &["table", "tables", "exists"]) => Some(at + 1),
-            () => None,
+        let name = if self.word(0, "truncate") {
+            Some(1 + usize::from(self.word(1, "table")))
+        } else if self.is_any(0, &["alter", "rename"]) && self.is_any(at, &["table", "tables", "exists"]) {
+            Some(at + 1)
+        } else {
+            None
         };
         if let Some(after) = name.map(|name| name + if self.is_dot(name + 1) { 3 } else { 1 }) {
             if self.word(after, "nowait") {
@@ -340,7 +352,9 @@ impl Tokenized<'_> {
                 cuts.push((after, after + 1));
             }
         }
-        Vec::from_iter(cuts.into_iter().map(|(first, last)| (self.span(first, last), String::new())))
+        cuts.into_iter()
+            .map(|(first, last)| (self.span(first, last), String::new()))
+            .collect()
     }
 
     /// Writes a conditional `CREATE INDEX` or `DROP INDEX` as `ALTER TABLE`.
@@ -401,20 +415,26 @@ impl Tokenized<'_> {
             };
             let quoted = format!("`{}`", name.replace('`', "``").to_lowercase());
             let has = |words: &[&str]| (first..condition).any(|at| self.is_any(at, words));
-            let patterns = match () {
-                () if has(&["primary"]) => vec!["\n  primary key ".to_owned()],
-                () if has(&["partition"]) => vec![format!("partition {quoted}"), format!("partition {} ", name.to_lowercase())],
-                () if has(&["foreign", "check"]) => vec![format!("\n  constraint {quoted} ")],
-                () if has(&["constraint"]) => vec![format!("\n  constraint {quoted} "), format!("\n  unique key {quoted} ")],
-                () if has(&["index", "key", "unique", "fulltext", "spatial"]) => vec![format!(" key {quoted} (")],
-                () => vec![format!("\n  {quoted} ")],
+            let patterns = if has(&["primary"]) {
+                vec!["\n  primary key ".to_owned()]
+            } else if has(&["partition"]) {
+                vec![format!("partition {quoted}"), format!("partition {} ", name.to_lowercase())]
+            } else if has(&["foreign", "check"]) {
+                vec![format!("\n  constraint {quoted} ")]
+            } else if has(&["constraint"]) {
+                vec![format!("\n  constraint {quoted} "), format!("\n  unique key {quoted} ")]
+            } else if has(&["index", "key", "unique", "fulltext", "spatial"]) {
+                vec![format!(" key {quoted} (")]
+            } else {
+                vec![format!("\n  {quoted} ")]
             };
             let exists = definition
                 .map(str::to_lowercase)
                 .map(|text| patterns.iter().any(|pattern| text.contains(pattern)));
-            Some(match exists.is_none_or(|exists| exists == must_exist) {
-                true => (self.span(condition, exists_at), String::new()),
-                false => (self.span(first, last), NO_OPERATION.to_owned()),
+            Some(if exists.is_none_or(|exists| exists == must_exist) {
+                (self.span(condition, exists_at), String::new())
+            } else {
+                (self.span(first, last), NO_OPERATION.to_owned())
             })
         };
         self.alter_clauses().into_iter().filter_map(decide).collect()
@@ -517,7 +537,7 @@ mod tests {
     const BEFORE: &str = "CREATE TABLE `t` (\n  `a` int,\n  KEY `k` (`a`)\n) ENGINE=InnoDB";
 
     fn words(text: &[u8]) -> String {
-        Vec::from_iter(String::from_utf8_lossy(text).split_whitespace()).join(" ")
+        String::from_utf8_lossy(text).split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
     fn standard(text: &str) -> String {
@@ -581,9 +601,7 @@ mod tests {
         #[test]
         fn arbitrary_tokens_never_panic(
             head in prop::sample::select(vec!["CREATE TABLE t", "ALTER TABLE t", "CREATE", "DROP", "ALTER", "RENAME", "TRUNCATE"]),
-            tail in prop::collection::vec(prop::sample::select(Vec::from_iter(
-                "( ) , . = t ADD CHANGE INDEX IF NOT EXISTS ON OR REPLACE TABLE JSON uuid DEFAULT 'x' REFERENCES CHECK CONSTRAINT AFTER FIRST COLLATE ignored WAIT LOCK".split(' '),
-            )), 0..12),
+            tail in prop::collection::vec(prop::sample::select("( ) , . = t ADD CHANGE INDEX IF NOT EXISTS ON OR REPLACE TABLE JSON uuid DEFAULT 'x' REFERENCES CHECK CONSTRAINT AFTER FIRST COLLATE ignored WAIT LOCK".split(' ').collect::<Vec<_>>()), 0..12),
         ) {
             let text = format!("{head} {}", tail.join(" "));
             standard(&text);

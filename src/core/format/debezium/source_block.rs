@@ -43,9 +43,10 @@ impl SourceBlock {
     }
 
     pub(crate) fn schema(&self) -> ConnectSchema {
-        let labels = match self.is_release_3 {
-            true => "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental",
-            false => "true,last,false,incremental",
+        let labels = if self.is_release_3 {
+            "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"
+        } else {
+            "true,last,false,incremental"
         };
         let snapshot = ConnectSchema::logical("string", "io.debezium.data.Enum")
             .optional()

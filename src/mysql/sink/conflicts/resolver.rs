@@ -193,9 +193,10 @@ impl<'a> ConflictResolver<'a> {
             .catch_up(self.committer.owner().control())
             .await
             .map_err(GroupFailure::Other)?;
-        match local.collides(group).await.map_err(GroupFailure::Other)? {
-            true => Err(GroupFailure::NEEDS_REPLAY),
-            false => Ok(()),
+        if local.collides(group).await.map_err(GroupFailure::Other)? {
+            Err(GroupFailure::NEEDS_REPLAY)
+        } else {
+            Ok(())
         }
     }
 

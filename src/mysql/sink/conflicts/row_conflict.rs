@@ -241,11 +241,12 @@ impl RowWriter<'_> {
         let statements = self
             .table
             .statements(&effect, PREFER_SQL, self.apply.limits(), RowCheck::Key)?;
-        let attempt = match statements.iter().any(is_row_event) {
-            true => self.run_in_source_zone(&effect, RowCheck::Key).await?,
+        let attempt = if statements.iter().any(is_row_event) {
+            self.run_in_source_zone(&effect, RowCheck::Key).await?
+        } else {
             // Use a dedicated statement, because the SQL generated for an effect omits updates whose before and after images are
             // identical.
-            false => self.run(vec![self.sql.overwrite(before, after, RowCheck::Key)?]).await?,
+            self.run(vec![self.sql.overwrite(before, after, RowCheck::Key)?]).await?
         };
         Ok(attempt == Attempt::Applied)
     }

@@ -59,9 +59,10 @@ pub(super) async fn predict(
     let present = before.on_target();
     let now = definition(session, &present.name).await?;
     let hash_now = hash(&now);
-    let lines = match needs_effect(attempt, &hash_now) {
-        true => before_and_after(session, at, before, after).await?,
-        false => None,
+    let lines = if needs_effect(attempt, &hash_now) {
+        before_and_after(session, at, before, after).await?
+    } else {
+        None
     };
     let shows = |(old, new): &(String, String)| difference::shows_effect(old, new, &now);
     let verdict = verdict(attempt, &hash_now, lines.as_ref().is_some_and(shows));

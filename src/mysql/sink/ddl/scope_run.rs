@@ -181,11 +181,14 @@ async fn copied_again(
         .get(&table.name)
         .is_some_and(|found| !compatibility::is_wider(&before.columns, found));
     let is_archive = known.is_archive() && by.table.is_archive();
-    let old_rows = match () {
-        () if is_archive && is_fit && table.key.is_some() => OldRows::Merged,
-        () if is_archive => return Err(endangered_archive(known)),
-        () if !is_fit || known.state.is_staged || has_other_definition && is_as_made => OldRows::Dropped,
-        () => OldRows::Emptied,
+    let old_rows = if is_archive && is_fit && table.key.is_some() {
+        OldRows::Merged
+    } else if is_archive {
+        return Err(endangered_archive(known));
+    } else if !is_fit || known.state.is_staged || has_other_definition && is_as_made {
+        OldRows::Dropped
+    } else {
+        OldRows::Emptied
     };
     // Missing indexes are built once all rows are copied, unless the table is recreated first.
     let copy = &committer.committed().get().copy;

@@ -80,9 +80,10 @@ fn with_constraints_of(live: &str, wanted: &str) -> String {
 pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
     let (staging, retired) = (staging_name(live), retired_name(live));
     if table_exists(session, &staging).await? {
-        let retire = match table_exists(session, live).await? {
-            true => format!("{} TO {}, ", quote::table(live), quote::table(&retired)),
-            false => String::new(),
+        let retire = if table_exists(session, live).await? {
+            format!("{} TO {}, ", quote::table(live), quote::table(&retired))
+        } else {
+            String::new()
         };
         run(
             session,

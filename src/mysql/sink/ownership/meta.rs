@@ -271,7 +271,12 @@ impl Meta {
         let mut statements = Vec::new();
         for table in TABLES {
             let (name, key, comment) = (self.table(table.name), table.key, table.comment);
-            let columns = Vec::from_iter(table.columns.iter().map(|(name, kind)| format!("{name} {kind}"))).join(", ");
+            let columns = table
+                .columns
+                .iter()
+                .map(|(name, kind)| format!("{name} {kind}"))
+                .collect::<Vec<_>>()
+                .join(", ");
             statements.push(format!(
                 "CREATE TABLE IF NOT EXISTS {name} ({JOB}, {columns}, PRIMARY KEY ({key})) ENGINE=InnoDB COMMENT='{comment}'"
             ));
@@ -303,7 +308,7 @@ mod tests {
         let golden = include_str!("../../../../tests/golden/v1/peer_meta.sql").lines();
         let is_created_on_demand = |line: &str| line.contains("`cutover`") || line.contains("`dropped_trigger`");
         let expected = golden.filter(|line| !is_created_on_demand(line));
-        let expected = Vec::from_iter(expected.map(|line| line.trim_end_matches(';')));
+        let expected: Vec<_> = expected.map(|line| line.trim_end_matches(';')).collect();
         assert_eq!(Meta::new("peer_meta").create_statements(), expected);
     }
 

@@ -122,19 +122,24 @@ pub(crate) async fn blocked_commit(session: &mut Session, own: &str) -> Result<O
         "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND TIME >= 3 \
          AND (STATE LIKE '%handler commit%' OR STATE LIKE '%semi-sync%' OR STATE LIKE '%disk%')"
     );
-    Ok(session
-        .first::<String>(sql)
-        .await?
-        .map(|state| match state.contains("semi-sync") {
-            true => "a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned(),
-            false => "the target cannot finish a commit, usually because its disk is full (see its error log)".to_owned(),
-        }))
+    Ok(session.first::<String>(sql).await?.map(|state| {
+        if state.contains("semi-sync") {
+            "a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned()
+        } else {
+            "the target cannot finish a commit, usually because its disk is full (see its error log)".to_owned()
+        }
+    }))
 }
 
 /// Fails with the cause if an earlier owner's session cannot end because its commit is blocked.
 pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
-    let older = Vec::from_iter(older.iter().chain([&0]).map(ToString::to_string)).join(", ");
+    let older = older
+        .iter()
+        .chain([&0])
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(", ");
     blocked_commit(session, &older).await?.map_or(Ok(()), |cause| {
         Err(Error::Waiting {
             object: "target".into(),

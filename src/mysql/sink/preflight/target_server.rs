@@ -138,18 +138,17 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
     if events.is_empty() {
         let hidden: Vec<&&str> = schemas.iter().filter(|schema| !grants.has("EVENT", schema)).collect();
         let fixes = hidden.iter().map(|schema| grant("EVENT", &grants.scope(schema), grants));
-        return Ok(vec![match hidden.is_empty() {
-            true => Finding::ok(ErrorCode::TargetEvents, object, "none is enabled"),
-            false => {
-                let fix = fixes.collect::<Vec<_>>().join("; ");
-                inconclusive(
-                    Severity::Warn,
-                    ErrorCode::TargetEvents,
-                    object,
-                    "events, which may write concurrently with the job",
-                    fix,
-                )
-            }
+        return Ok(vec![if hidden.is_empty() {
+            Finding::ok(ErrorCode::TargetEvents, object, "none is enabled")
+        } else {
+            let fix = fixes.collect::<Vec<_>>().join("; ");
+            inconclusive(
+                Severity::Warn,
+                ErrorCode::TargetEvents,
+                object,
+                "events, which may write concurrently with the job",
+                fix,
+            )
         }]);
     }
     let scheduler = global(session, "event_scheduler").await?.unwrap_or_default();

@@ -268,15 +268,16 @@ async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropp
         .iter()
         .map(|(schema, name)| format!("DROP TRIGGER {}", quote::qualified(schema, name)))
         .collect();
-    let (severity, expected) = match are_dropped {
-        true => (
+    let (severity, expected) = if are_dropped {
+        (
             Severity::Warn,
             "none: the job drops them and saves their definitions (drop_triggers)",
-        ),
-        false => (
+        )
+    } else {
+        (
             Severity::Fail,
             "no triggers, because the rows that the source's triggers write are already replicated",
-        ),
+        )
     };
     Ok(vec![Finding::bad(
         severity,
@@ -320,9 +321,10 @@ async fn check_children(session: &mut Session, present: &[&TableName], grants: &
         found.extend(children.into_iter().filter(is_outside));
     }
     if found.is_empty() {
-        let found = match grants.has_global("SELECT") {
-            true => "none from tables outside the job",
-            false => "none from tables that this account can see",
+        let found = if grants.has_global("SELECT") {
+            "none from tables outside the job"
+        } else {
+            "none from tables that this account can see"
         };
         return Ok(vec![Finding::ok(ErrorCode::ExternalForeignKeys, object, found)]);
     }

@@ -202,7 +202,7 @@ impl RowEvents {
             return Ok(false);
         }
         let columns = self.table().schema.columns.iter().zip(self.sql.split(row)?);
-        let generated = Vec::from_iter(columns.filter(|(column, _)| column.is_generated));
+        let generated: Vec<_> = columns.filter(|(column, _)| column.is_generated).collect();
         Ok(!generated.is_empty() && generated.iter().all(|(_, value)| value.is_none()))
     }
 
@@ -258,9 +258,10 @@ impl RowEvents {
         let mut packing = EventPacker::new(self, limits);
         for change in changes {
             let cascades = matches!(change, Change::Cascade(_));
-            let columns = match cascades || (is_wanted && self.prefers_event(change, check)) {
-                true => self.columns_of(change)?,
-                false => None,
+            let columns = if cascades || (is_wanted && self.prefers_event(change, check)) {
+                self.columns_of(change)?
+            } else {
+                None
             };
             if let Some(columns) = columns {
                 if check == RowCheck::Image
@@ -368,7 +369,7 @@ impl RowEvents {
         fn bitmaps((before, after): &(PartialRow, Option<PartialRow>)) -> (&Bytes, Option<&Bytes>) {
             (&before.present, after.as_ref().map(|after| &after.present))
         }
-        let mut order = Vec::from_iter(&effect.partials);
+        let mut order: Vec<_> = effect.partials.iter().collect();
         order.sort_by(|left, right| bitmaps(left).cmp(&bitmaps(right)));
         let mut is_packed = true;
         for run in order.chunk_by(|left, right| bitmaps(left) == bitmaps(right)) {

@@ -215,9 +215,10 @@ impl TableSql {
         }
         let (mut updated, mut replaced) = (Vec::new(), Vec::new());
         for (before, after) in &effect.updates {
-            match self.may_look_unchanged(before, after)? {
-                true => replaced.push(after),
-                false => updated.push(after),
+            if self.may_look_unchanged(before, after)? {
+                replaced.push(after)
+            } else {
+                updated.push(after)
             }
         }
         statements.extend(self.rows(effect.deletes.iter().chain(replaced.iter().copied()), limits, &self.delete)?);

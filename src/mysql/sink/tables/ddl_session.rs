@@ -255,7 +255,9 @@ fn settings(source: &DdlSession, flavor: Flavor) -> Vec<String> {
             .into_iter()
             .flatten()
             .filter_map(collation_name);
-        let pairs = Vec::from_iter(names.map(|name| format!("{}={name}", name.split('_').next().unwrap_or_default())));
+        let pairs: Vec<_> = names
+            .map(|name| format!("{}={name}", name.split('_').next().unwrap_or_default()))
+            .collect();
         settings.push(format!("character_set_collations = '{}'", pairs.join(",")));
     }
     settings

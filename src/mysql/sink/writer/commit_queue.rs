@@ -232,7 +232,7 @@ impl CommitQueue {
             Work::Group(group) => {
                 next.add(group);
                 commit_us = group.commit_us;
-                let in_flight = Vec::from_iter(self.in_flight.iter().map(|in_flight| &in_flight.ticket.writes));
+                let in_flight: Vec<_> = self.in_flight.iter().map(|in_flight| &in_flight.ticket.writes).collect();
                 (schedule, writes) = dependencies::schedule(&group.tables, writer.tables.folding(), &in_flight)
                     .map_err(|error| Error::bad_row("a table of a group", error))?;
             }

@@ -79,8 +79,11 @@ impl DumpConnection {
                 let state = domains
                     .iter()
                     .map(|(domain, (server_id, number))| format!("{domain}-{server_id}-{number}"));
-                self.execute(&format!("SET @slave_connect_state = '{}'", Vec::from_iter(state).join(",")))
-                    .await?;
+                self.execute(&format!(
+                    "SET @slave_connect_state = '{}'",
+                    state.collect::<Vec<_>>().join(",")
+                ))
+                .await?;
                 // MariaDB gives this flag bit a different meaning: it requests the original statement of each row event
                 // (`Annotate_rows`).
                 request

@@ -214,9 +214,10 @@ impl HiddenWrites {
     }
 
     async fn scan(&mut self, session: &mut Session, file: &str) -> Result<(), Error> {
-        let mut events = match file == self.scanned_until.file {
-            true => EventListing::from(self.scanned_until.clone()),
-            false => EventListing::for_file(file),
+        let mut events = if file == self.scanned_until.file {
+            EventListing::from(self.scanned_until.clone())
+        } else {
+            EventListing::for_file(file)
         };
         while !events.is_at_end() && self.removals.len() < NAMES_MAX {
             for event in events.next_page(session).await? {

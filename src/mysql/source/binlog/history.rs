@@ -47,13 +47,16 @@ impl LoggedHistory<'_> {
     /// Returns the fingerprint of a job that begins after `start`. Purged transactions are not part of it.
     pub(crate) async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
         let (mut fingerprint, logged) = (Fingerprint::default(), start.subtract(&self.extent.purged));
-        let mut last = Vec::from_iter(logged.sources().filter_map(|(source, intervals)| {
-            let number = intervals.last()?.1;
-            match source.binlog_position(number) {
-                Some(place) => TransactionId::at(&place.file, FIRST_EVENT).ok(),
-                None => Some(TransactionId::new(source.clone(), number)),
-            }
-        }));
+        let mut last: Vec<_> = logged
+            .sources()
+            .filter_map(|(source, intervals)| {
+                let number = intervals.last()?.1;
+                match source.binlog_position(number) {
+                    Some(place) => TransactionId::at(&place.file, FIRST_EVENT).ok(),
+                    None => Some(TransactionId::new(source.clone(), number)),
+                }
+            })
+            .collect();
         last.sort_by_key(|gtid| (self.is_own(gtid), gtid.number));
         if let Some(gtid) = last.pop() {
             fingerprint.record(&gtid, self.find(&gtid).await?.commit_us.unwrap_or(0));

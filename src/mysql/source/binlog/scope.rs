@@ -120,7 +120,9 @@ impl ScopeTable {
         schema
             .columns
             .extend(std::iter::repeat_n(Column::new(HIDDEN_COLUMN, kind), hidden_columns));
-        let optional = Vec::from_iter((0..schema.columns.len()).filter(|at| *at >= visible || is_optional(*at)));
+        let optional: Vec<_> = (0..schema.columns.len())
+            .filter(|at| *at >= visible || is_optional(*at))
+            .collect();
         let mut table = Self::new(self.id, schema, self.since.clone());
         // Generated columns that are not optional are needed, so a missing value must be an error instead of becoming NULL.
         for (left_out, column) in table.left_out.iter_mut().zip(&table.schema.columns) {
@@ -241,7 +243,7 @@ impl Scope {
             .columns
             .iter()
             .filter(|column| matches!(column.kind, ColumnKind::Timestamp { .. }));
-        let timestamps = Vec::from_iter(timestamps.map(|column| quoted(&column.name)));
+        let timestamps: Vec<_> = timestamps.map(|column| quoted(&column.name)).collect();
         // A stored generated column that depends on the time zone cannot be omitted. The target needs its value to find the time
         // zone in which it was computed.
         let is_zoned = |line: &&str| {

@@ -38,9 +38,10 @@ pub(crate) struct KeyOrderCache {
 impl KeyOrderCache {
     fn order_of(&self, table: &TableSchema) -> KeyOrder {
         let may_be_uuid = |at: &usize| self.has_uuid_type && table.columns[*at].kind == ColumnKind::Binary { bytes: 16 };
-        match table.key.iter().any(|key| key.columns.iter().any(may_be_uuid)) {
-            true => KeyOrder::Server,
-            false => KeyOrder::of(table),
+        if table.key.iter().any(|key| key.columns.iter().any(may_be_uuid)) {
+            KeyOrder::Server
+        } else {
+            KeyOrder::of(table)
         }
     }
 
@@ -206,9 +207,13 @@ fn comparison(table: &TableSchema, question: &KeyComparison, types: Option<&Sour
         }
     };
     let constants = |values| {
-        Ok::<_, Error>(Vec::from_iter(
-            literals(table, key, values)?.into_iter().zip(&key.columns).map(typed),
-        ))
+        Ok::<_, Error>(
+            literals(table, key, values)?
+                .into_iter()
+                .zip(&key.columns)
+                .map(typed)
+                .collect::<Vec<_>>(),
+        )
     };
     let (left, right) = (constants(&question.key)?, constants(&question.boundary)?);
     Ok(if left.len() == 1 {
