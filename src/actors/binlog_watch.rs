@@ -84,7 +84,9 @@ fn published_lag_ms(record: &JobRecord, view: &ClusterView) -> Option<u64> {
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut watched: BTreeMap<JobId, (SourceSpec, AbortOnDropHandle<()>)> = BTreeMap::new();
     while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
-        let (view, mut before, mut recorded) = (peer.view(), std::mem::take(&mut watched), peer.me().relays().jobs());
+        let view = peer.view();
+        let mut before = std::mem::take(&mut watched);
+        let mut recorded = peer.me().relays().jobs();
         for record in peer
             .jobs()
             .view()
@@ -150,10 +152,8 @@ impl WatchedJob {
                 .into_iter()
                 .next()
         });
-        let (durable, report) = (
-            watch::Sender::new(oldest.map(|segment| segment.from)),
-            peer.reports().binlog_report(&job.name),
-        );
+        let durable = watch::Sender::new(oldest.map(|segment| segment.from));
+        let report = peer.reports().binlog_report(&job.name);
         let watched = Self {
             peer,
             job,
@@ -166,7 +166,9 @@ impl WatchedJob {
 
     /// Tracks the job's position and, while the job lags, measures how long the source will keep the binlog that the job needs.
     async fn follow(&self) {
-        let (mut served_at, mut measure_at, mut holds) = (None, Instant::now(), BTreeMap::new());
+        let mut served_at = None;
+        let mut measure_at = Instant::now();
+        let mut holds = BTreeMap::new();
         let time_left = BINLOG_TIME_LEFT.with_label(&format!("{}/source", self.job.name));
         while let Some(record) = self.peer.jobs().view().get(&self.job.name).cloned() {
             let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
@@ -268,8 +270,10 @@ impl WatchedJob {
 
     async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
         credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
-        let (me, mut servers) = (self.peer.me(), ReplicaSet::of(&self.source));
-        let (server, log) = (servers.choose().await?, me.relays().log_of(&self.job));
+        let me = self.peer.me();
+        let mut servers = ReplicaSet::of(&self.source);
+        let server = servers.choose().await?;
+        let log = me.relays().log_of(&self.job);
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.
         let options = ReaderOptions::for_job(

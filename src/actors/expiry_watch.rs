@@ -26,7 +26,9 @@ pub(crate) async fn run(peer: PeerHandle) {
     let mut logins = Logins::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let (table, view, mut ends) = (peer.jobs().view(), peer.view(), BTreeMap::new());
+        let table = peer.jobs().view();
+        let view = peer.view();
+        let mut ends = BTreeMap::new();
         for record in table.records() {
             let Some(servers) = own_servers(record, peer.node()) else {
                 continue;
@@ -52,7 +54,8 @@ pub(crate) async fn run(peer: PeerHandle) {
 /// Returns the MySQL servers used by the job's tasks on this peer, or `None` if neither task runs here.
 fn own_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseSpec>> {
     let claim = record.claim.as_ref()?;
-    let (has_source, has_sink) = (claim.source.as_ref() == Some(me), claim.owner == *me);
+    let has_source = claim.source.as_ref() == Some(me);
+    let has_sink = claim.owner == *me;
     let spec = (has_source || has_sink).then(|| record.job_spec())??;
     let mut servers = if has_source { spec.source.servers() } else { Vec::new() };
     servers.extend(spec.sink.as_mysql().filter(|_| has_sink).map(|sink| sink.endpoint.clone()));

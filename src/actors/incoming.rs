@@ -70,7 +70,8 @@ pub(crate) async fn run(incoming: &mut IncomingStreams, own: PeerHandle, stop: C
             warn!(peer = %arrived.peer, "stream refused: too many are open");
             continue;
         };
-        let (own, stop) = (own.clone(), stop.clone());
+        let own = own.clone();
+        let stop = stop.clone();
         served.spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -104,9 +105,13 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         Ok(Err(error)) => return warn!(%peer, %error, "cannot read the subscription request"),
         Err(_) => return warn!(%peer, "no subscription request received"),
     };
-    let (spec, progress) = (request.spec.into_inner(), request.progress.into_inner());
+    let spec = request.spec.into_inner();
+    let progress = request.progress.into_inner();
     let admitted = admit(own, &request.job, &spec).await;
-    let (auditor, sender, job, refusal) = (own.clone(), peer.clone(), request.job.clone(), admitted.clone().err());
+    let auditor = own.clone();
+    let sender = peer.clone();
+    let job = request.job.clone();
+    let refusal = admitted.clone().err();
     let audited = privileged::audit(&auditor, &sender, "subscribe", job, refusal.as_ref());
     if let Err(fault) = admitted {
         let report = Json::new(FlowError::from(fault).report(own.wall_text()));
@@ -133,7 +138,8 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         name: request.job,
         incarnation: request.incarnation,
     };
-    let (table, guarded) = (own.jobs().clone(), spec.clone());
+    let table = own.jobs().clone();
+    let guarded = spec.clone();
     let guard = Arc::new(move || GuardContext::new(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
     let flow = SourceArgs {
         relay: spec.source.relay_bytes.map(|_| own.me().relays().log_of(&job)),

@@ -53,7 +53,8 @@ impl JobActors {
     }
 
     async fn spawn(args: &PeerArgs) -> Result<Self, ActorProcessingErr> {
-        let (me, jobs) = (args.me.clone(), args.jobs.clone());
+        let me = args.me.clone();
+        let jobs = args.jobs.clone();
         let tasks = TasksArgs {
             me: me.clone(),
             jobs: jobs.clone(),

@@ -197,7 +197,8 @@ impl PeerContext {
 
     /// Records the lag currently published by each sink on a live peer, and drops the entries of jobs that no longer exist.
     pub(crate) fn observe_lags(&self, exists: impl Fn(&JobId) -> bool) {
-        let (facts, now_ms) = (self.membership.facts().borrow().clone(), self.wall_ms());
+        let facts = self.membership.facts().borrow().clone();
+        let now_ms = self.wall_ms();
         let tasks = facts
             .iter()
             .filter(|peer| peer.state == MemberState::Alive)

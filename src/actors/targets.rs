@@ -100,7 +100,8 @@ macro_rules! of_kind {
 
 impl TargetOwnership<'_> {
     fn permit(self) -> Result<(), Error> {
-        let (target, meta) = (self.0.endpoint(), self.0.meta_schema());
+        let target = self.0.endpoint();
+        let meta = self.0.meta_schema();
         match credentials::permit_use(target, SecretUse::Write)? {
             Some(policy) if !policy.schemas().allows_meta(meta) => Err(credentials::forbidden_schema(target, meta)),
             _ => Ok(()),

@@ -46,7 +46,10 @@ impl Timelines {
     }
 
     async fn record(&self, me: &PeerContext, jobs: &JobTable) {
-        let (table, view, now, mut samples) = (jobs.view(), me.view(), me.clock().now(), Vec::new());
+        let table = jobs.view();
+        let view = me.view();
+        let now = me.clock().now();
+        let mut samples = Vec::new();
         for record in table.records() {
             if record.is_alive() {
                 samples.push((record.job_id(), sample(&view.summary(record), me.wall_ms())));

@@ -38,7 +38,8 @@ pub(crate) async fn run(peer: PeerHandle) {
     let mut evaluator = AlertEvaluator::default();
     loop {
         sleep(DELAY.0).await;
-        let (asked, ask_at) = (candidates(&peer), Instant::now() + HEALTH_INTERVAL);
+        let asked = candidates(&peer);
+        let ask_at = Instant::now() + HEALTH_INTERVAL;
         let health = if health::is_evaluator(&peer).await {
             Some(health::ask_all(&peer).await)
         } else {
@@ -65,8 +66,10 @@ fn candidates(peer: &PeerHandle) -> Vec<NodeId> {
 async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &ClusterHealth) -> Duration {
     let start = Instant::now();
     let changes = block_in_place(|| {
-        let (table, clock) = (peer.jobs().view(), peer.me().clock());
-        let (known, policy) = (table.incidents().collect::<Vec<_>>(), table.alert_policy());
+        let table = peer.jobs().view();
+        let clock = peer.me().clock();
+        let known = table.incidents().collect::<Vec<_>>();
+        let policy = table.alert_policy();
         let readings = readings::measure(peer, health, &policy);
         evaluator.evaluate(&readings, &known, &policy, clock.now(), clock.wall_ms())
     });
@@ -85,7 +88,8 @@ async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &Cl
 /// # Errors
 /// The job table rejected the write.
 pub(crate) async fn record(peer: &PeerHandle, incident: &Incident) -> Result<(), JobTableError> {
-    let (rule, alert) = (incident.rule.as_str(), incident.message());
+    let rule = incident.rule.as_str();
+    let alert = incident.message();
     if incident.is_open() {
         warn!(rule, %alert, "incident opened")
     } else {

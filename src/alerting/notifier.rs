@@ -79,8 +79,10 @@ impl AlertNotifier {
     }
 
     fn due(&self) -> Vec<DueNotification> {
-        let (table, now_ms) = (self.peer.jobs().view(), self.peer.wall_ms());
-        let (policy, me) = (table.alert_policy(), self.peer.name());
+        let table = self.peer.jobs().view();
+        let now_ms = self.peer.wall_ms();
+        let policy = table.alert_policy();
+        let me = self.peer.name();
         let due = table.records().filter_map(|record| {
             let mut incident = Incident::of(record)?;
             let receipt_key = self.receiver.filter.receipt_key(&self.receiver.name, me, incident.rule);
@@ -125,11 +127,13 @@ impl AlertNotifier {
 
     async fn deliver(&self, due: &DueNotification) -> Result<(), DeliveryError> {
         let DueNotification { incident, event, .. } = due;
-        let (me, name) = (self.peer.me(), &self.receiver.name);
+        let me = self.peer.me();
+        let name = &self.receiver.name;
         let notification = AlertNotification::new(me.cluster_name(), incident, *event, &rfc3339(incident.opened_ms));
         channel::send(&self.receiver.channel, &notification, me.wall_ms()).await?;
         let receipt = DeliveryReceipt::new(incident, *event, due.last.as_ref(), me.wall_ms());
-        let (record, write) = (incident.record_name(), receipt.write_key(Incarnation(0), &due.receipt_key));
+        let record = incident.record_name();
+        let write = receipt.write_key(Incarnation(0), &due.receipt_key);
         // Retry only the receipt, not the message. If the disk write fails, the job table keeps the receipt in memory.
         while let Err(JobTableError::Busy) = self.peer.jobs().publish(&record, write.clone()).await {
             sleep(DELAY).await;

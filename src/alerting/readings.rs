@@ -33,13 +33,16 @@ const STALL_RULES: [AlertRule; 6] = [
 
 /// Returns the readings of all jobs, peers and tokens.
 pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertPolicy) -> AlertReadings {
-    let (view, now_ms, mut readings) = (peer.view(), peer.wall_ms(), AlertReadings::new());
+    let view = peer.view();
+    let now_ms = peer.wall_ms();
+    let mut readings = AlertReadings::new();
     let mut add = |subject: &AlertSubject, rule, reading: Option<AlertReading>| {
         readings.extend(reading.map(|reading| ((subject.clone(), rule), reading)));
     };
     let context = peer.health_context();
     for record in peer.jobs().view().records().filter(|record| record.is_alive()) {
-        let (subject, job) = (AlertSubject::Job(record.name.clone()), view.summary(record));
+        let subject = AlertSubject::Job(record.name.clone());
+        let job = view.summary(record);
         for (rule, reading) in job_readings(&job, &peer.timelines().job_health(&job, &context), &view, health, now_ms) {
             add(&subject, rule, reading);
         }
@@ -214,7 +217,8 @@ mod tests {
 
     /// Computes the reading for `rule`. `facts` holds the fields of a [`Fixture`] and of its peer's health.
     fn reading(rule: AlertRule, facts: &Value) -> Option<AlertReading> {
-        let (scene, mut health) = (Fixture::new(facts), ClusterHealth::default());
+        let scene = Fixture::new(facts);
+        let mut health = ClusterHealth::default();
         health.add("a", serde_json::from_value(facts.clone()).unwrap(), (0, 0));
         let readings = job_readings(&scene.job(), &scene.judge(&scene.job()), &lone_peer(), &health, 100);
         readings.into_iter().find(|found| found.0 == rule)?.1

@@ -54,8 +54,10 @@ pub(super) async fn send(
 /// Formats the mail. The body is a single line that begins with a bracket, so it needs no dot-stuffing.
 fn message(mail: &MailConfig, domain: &str, notification: &AlertNotification, now_ms: u64) -> String {
     let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(now_ms)).replace("GMT", "+0000");
-    let (from, to) = (&mail.from, mail.to.join(",\r\n "));
-    let (title, text) = (one_line(notification.title()), one_line(notification.text()));
+    let from = &mail.from;
+    let to = mail.to.join(",\r\n ");
+    let title = one_line(notification.title());
+    let text = one_line(notification.text());
     let id = hash64(&[to.as_bytes(), text.as_bytes()]);
     format!(
         "Date: {date}\r\nFrom: {from}\r\nTo: {to}\r\nSubject: {title}\r\nMessage-ID: <{now_ms}.{id:x}@{domain}>\r\n\
@@ -107,7 +109,9 @@ impl Session {
     }
 
     async fn reply(&mut self, step: &'static str, expected: u16) -> Result<String, DeliveryError> {
-        let (mut input, mut reply, mut line_at) = ((&mut self.0).take(REPLY_BYTES_MAX), String::new(), 0);
+        let mut input = (&mut self.0).take(REPLY_BYTES_MAX);
+        let mut reply = String::new();
+        let mut line_at = 0;
         while input.read_line(&mut reply).await? > 0 && reply.as_bytes().get(line_at + 3) == Some(&b'-') {
             line_at = reply.len();
         }

@@ -113,7 +113,8 @@ pub(super) async fn serve_routes(
     routes: impl FnOnce(HttpState) -> Router,
 ) -> io::Result<()> {
     let listener = BoundedListener::new(listen_socket, CONNECTIONS_MAX, WAIT_MAX);
-    let (closing, tasks) = (stop.clone(), TaskTracker::new());
+    let closing = stop.clone();
+    let tasks = TaskTracker::new();
     let served = HttpState {
         runner,
         callers,

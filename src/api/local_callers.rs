@@ -64,7 +64,8 @@ impl LocalCallers {
             return Caller::unknown(&origin.to_string());
         }
         let place = Arc::clone(&self.lookups).acquire_owned().await;
-        let (rules, origin) = (self.clone(), origin.clone());
+        let rules = self.clone();
+        let origin = origin.clone();
         // The lookup may block, because user names and groups can come from a directory service.
         let found = spawn_blocking(move || {
             let _place = place;

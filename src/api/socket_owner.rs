@@ -72,7 +72,8 @@ impl OwnSocket {
     }
 
     fn scan_tables(&self) -> Option<Holder> {
-        let (mut is_open, mut found) = (false, None);
+        let mut is_open = false;
+        let mut found = None;
         for path in TABLES {
             let Ok(file) = File::open(path) else { continue };
             for line in BufReader::new(file).lines().map_while(Result::ok) {

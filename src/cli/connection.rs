@@ -76,8 +76,10 @@ pub(crate) async fn connect(address: &PeerAddress, trust: &Trust) -> Result<Box<
             if *is_tls {
                 return encrypt(address, target.0, stream, trust).await;
             }
-            let (own, other) = (stream.local_addr(), stream.peer_addr());
-            let (own, other) = (own.map_err(|error| silent(&error))?, other.map_err(|error| silent(&error))?);
+            let own = stream.local_addr();
+            let other = stream.peer_addr();
+            let own = own.map_err(|error| silent(&error))?;
+            let other = other.map_err(|error| silent(&error))?;
             let is_here = other.ip().to_canonical().is_loopback() && socket_owner::is_supported();
             if is_here && !trust.trusts_any_peer {
                 let socket = OwnSocket::new(&stream, own, other).map_err(|error| silent(&error))?;

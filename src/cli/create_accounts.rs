@@ -68,7 +68,8 @@ pub(super) fn run(
         }
         let mut created = Vec::new();
         for account in accounts {
-            let (name, address) = (account.grants.account.clone(), account.grants.address.clone());
+            let name = account.grants.account.clone();
+            let address = account.grants.address.clone();
             let file = account.create(&store).await?;
             terminal::eprint_line(&format!(
                 "Account {name} on {address} is ready. Its password is in {}.",

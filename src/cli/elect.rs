@@ -175,10 +175,8 @@ impl Election<'_> {
         };
         check_candidate(&me)?;
         let _ignored = signal(SignalKind::from_raw(SIGTSTP)).map_err(not_started)?;
-        let (mut interrupt, mut terminate) = (
-            signal(SignalKind::interrupt()).map_err(not_started)?,
-            signal(SignalKind::terminate()).map_err(not_started)?,
-        );
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(not_started)?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(not_started)?;
         let mut signalled = std::pin::pin!(async {
             tokio::select! { _ = interrupt.recv() => (), _ = terminate.recv() => () }
         });
@@ -291,13 +289,11 @@ impl Election<'_> {
 
     async fn send(&self, step: CandidateStep) -> Result<ElectionQueue, CommandError> {
         let Some((database, schema)) = &self.database else {
-            let (client, command) = (
-                self.client.clone(),
-                Elect {
-                    step,
-                    ..self.elect.clone()
-                },
-            );
+            let client = self.client.clone();
+            let command = Elect {
+                step,
+                ..self.elect.clone()
+            };
             return spawn_blocking(move || client.run(&command))
                 .await
                 .expect("asking does not panic");

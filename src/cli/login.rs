@@ -130,7 +130,8 @@ fn home() -> PathBuf {
 
 /// Reads the `[client]` group of an option file (MySQL manual, "Using Option Files"). `!include` is not followed.
 fn client_options(text: &str) -> BTreeMap<String, String> {
-    let (mut options, mut is_client) = (BTreeMap::new(), false);
+    let mut options = BTreeMap::new();
+    let mut is_client = false;
     for line in text.lines().map(str::trim) {
         if let Some(group) = line.strip_prefix('[') {
             is_client = group.to_lowercase().starts_with("client]");
@@ -143,7 +144,8 @@ fn client_options(text: &str) -> BTreeMap<String, String> {
 
 fn option_value(written: &str) -> String {
     let quote = written.chars().next().filter(|c| ['"', '\''].contains(c));
-    let (mut value, mut rest) = (String::new(), written.chars().skip(usize::from(quote.is_some())));
+    let mut value = String::new();
+    let mut rest = written.chars().skip(usize::from(quote.is_some()));
     while let Some(c) = rest.next().filter(|c| *c != quote.unwrap_or('#')) {
         match if c == '\\' { rest.next() } else { None } {
             None => value.push(c),

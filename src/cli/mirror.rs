@@ -75,7 +75,8 @@ impl Mirror {
             ..flags.clone()
         };
         let origin = Client::for_other_cluster(&origin)?;
-        let (mut printed, mut last_error) = (BTreeSet::new(), String::new());
+        let mut printed = BTreeSet::new();
+        let mut last_error = String::new();
         if self.once {
             return self.sync_once(&origin, &standby, &mut printed, is_json);
         }
@@ -125,7 +126,8 @@ impl Mirror {
 
     /// Waits until the job list has been stable for the time given by `--wait`, and returns that list.
     fn await_stable(&self, origin: &Client, mut list: JobList) -> Result<JobList, CommandError> {
-        let ((quiet, longest), began) = (self.wait, Instant::now());
+        let (quiet, longest) = self.wait;
+        let began = Instant::now();
         let mut changed_at = began;
         while changed_at.elapsed() < quiet && began.elapsed() < longest {
             sleep(POLL.min(quiet));

@@ -49,7 +49,8 @@ pub fn job_name(name: &str) -> Result<JobName, CommandError> {
     if job.is_valid() {
         return Ok(job);
     }
-    let (found, expected) = (format!("`{name:.SHOWN_CHARS_MAX$}`"), "[A-Za-z0-9][A-Za-z0-9_-]{0,63}");
+    let found = format!("`{name:.SHOWN_CHARS_MAX$}`");
+    let expected = "[A-Za-z0-9][A-Za-z0-9_-]{0,63}";
     Err(CommandError::usage("job name", &found, expected, "see `jobs` for the names"))
 }
 

@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn scoped_token_is_limited_to_its_jobs() {
-        let (own, other) = (JobName("shop-1".into()), JobName("orders".into()));
+        let own = JobName("shop-1".into());
+        let other = JobName("orders".into());
         let pattern = JobPattern::parse("shop-*").expect("a pattern");
         let caller = Caller::token("ci", Role::Admin, pattern, "10.0.0.7");
         assert!(

@@ -136,7 +136,8 @@ fn parts(request: &HttpRequest) -> [String; 3] {
 #[test]
 fn commands_map_to_requests_and_audit_records() {
     for row in rows(SENT) {
-        let (sent, (request, received)) = (typed(&row[0]), receive(&row[1]));
+        let sent = typed(&row[0]);
+        let (request, received) = receive(&row[1]);
         assert_eq!(parts(&sent.to_request()), parts(&request), "{row:?}");
         let received = received.expect(&row[1]);
         let audited = received.access().is_change().then(|| canonical(&received.arguments()));

@@ -129,7 +129,8 @@ fn has_same_login(old: &JobSpec, new: &JobSpec, task: Task) -> bool {
         (Task::Sink, SinkSpec::Kafka(sink)) => (sink.other_brokers.clone(), Some(sink.sasl)),
         (Task::Sink, SinkSpec::Mysql(_)) => (Vec::new(), None),
     };
-    let (before, after) = (old.database(task), new.database(task));
+    let before = old.database(task);
+    let after = new.database(task);
     is_same_server(before, after) && before.user == after.user && others(old) == others(new)
 }
 

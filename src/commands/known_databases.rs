@@ -226,7 +226,8 @@ fn may_share_tables(spec: &JobSpec, other: &JobSpec) -> bool {
 }
 
 fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
-    let (source, sink) = (&spec.source.endpoint, &spec.sink);
+    let source = &spec.source.endpoint;
+    let sink = &spec.sink;
     let names = match &sink.kind {
         SinkSpec::Mysql(sink) => format!("meta_schema {}", sink.meta_schema),
         SinkSpec::Kafka(_) => "this job name and these settings of [sink]".to_owned(),

@@ -134,7 +134,8 @@ impl CommandRunner for PeerHandle {
     fn run(&self, caller: &Caller, mut command: Command) -> AnswerFuture<'_> {
         let peer = self.for_caller(caller);
         Box::pin(async move {
-            let (is_about_text, is_change) = (command.access().needs_job_text(), command.access().is_change());
+            let is_about_text = command.access().needs_job_text();
+            let is_change = command.access().is_change();
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
                 known_databases::check_text(&peer, text, is_change).await?;
             }
@@ -235,7 +236,8 @@ async fn run_audited(
     let name = command.name();
     let access = command.access();
     let admitted = access.check(caller, &name);
-    let (is_change, job) = (access.is_change(), access.job().cloned());
+    let is_change = access.is_change();
+    let job = access.job().cloned();
     if !is_change {
         admitted?;
         return run_with_timeout(runner, caller, command).await;

@@ -172,7 +172,9 @@ impl Reader<'_> {
             .flatten();
         let advertise_peer = self.advertise(&advertise);
         self.check_distinct_ports(&listen, listen_admin, listen_http);
-        let (seeds, meta, capacity) = (self.seeds(&cluster), self.meta(&peer), self.capacity(&peer));
+        let seeds = self.seeds(&cluster);
+        let meta = self.meta(&peer);
+        let capacity = self.capacity(&peer);
         let memory_bytes = limits
             .size("memory", MEMORY_BYTES, "64 MiB", &mut self.faults)
             .unwrap_or(64 << 20);
@@ -220,7 +222,8 @@ impl Reader<'_> {
             if rules::is_label(default) || default.is_empty() {
                 return Some(default.to_owned());
             }
-            let (key, found) = (format!("the host name as {}", section.full_key(key)), format!("`{default}`"));
+            let key = format!("the host name as {}", section.full_key(key));
+            let found = format!("`{default}`");
             self.faults
                 .value_at(&key, FaultList::OUTSIDE, &found, rules::LABEL_FORM, "set a name with --name");
             return None;
@@ -277,7 +280,8 @@ impl Reader<'_> {
     fn check_distinct_ports(&mut self, listen: &Section<'_, '_>, admin: Option<SocketAddr>, http: Option<SocketAddr>) {
         if admin.is_some() && admin == http && admin.is_some_and(|address| address.port() != 0) {
             let at = listen.key_at("http").or(listen.key_at("admin")).unwrap_or(FaultList::OUTSIDE);
-            let (found, fix) = ("the same address as listen.admin", "http = \"127.0.0.1:7422\"");
+            let found = "the same address as listen.admin";
+            let fix = "http = \"127.0.0.1:7422\"";
             self.faults.value_at("listen.http", at, found, "a different address", fix);
         }
     }

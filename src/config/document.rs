@@ -110,7 +110,8 @@ impl<'t, 'a> Section<'t, 'a> {
         };
         let mut sections = Vec::new();
         for (name, item) in tables.iter() {
-            let (value, at) = (name.get_ref().to_string(), name.span().start);
+            let value = name.get_ref().to_string();
+            let at = name.span().start;
             let key = format!("{path}.{value}");
             match item.get_ref().as_table() {
                 Some(table) => {

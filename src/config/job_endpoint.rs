@@ -72,7 +72,9 @@ pub(crate) fn address_list(
     let (Some(node), Some(texts)) = (section.node(key), section.texts(key, example[0], faults)) else {
         return Vec::new();
     };
-    let (place, fix, mut all) = (section.found(key, node, ()), format!("{key} = {example:?}"), Vec::new());
+    let place = section.found(key, node, ());
+    let fix = format!("{key} = {example:?}");
+    let mut all = Vec::new();
     if !(1..=HOSTS_MAX).contains(&texts.len()) {
         faults.value(
             &place,
@@ -276,10 +278,8 @@ fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Op
         (None, None, None, Some(time)) => {
             let seconds = wall_time::parse_with_zone(&time.value);
             if seconds.is_none() {
-                let (expected, fix) = (
-                    "a time in whole seconds, with a time zone",
-                    "start = { time = \"2026-12-01T08:00:00Z\" }",
-                );
+                let expected = "a time in whole seconds, with a time zone";
+                let fix = "start = { time = \"2026-12-01T08:00:00Z\" }";
                 faults.value(&time, &format!("`{}`", time.value), expected, fix);
             }
             seconds.map(StartPoint::Time)

@@ -82,7 +82,8 @@ fn refuse_other_formats(sink: &Section<'_, '_>, format: RecordFormat, faults: &m
     for (word, _) in RecordFormat::ALL.iter().filter(|(_, other)| *other != format) {
         let key = word.trim_end_matches("-json");
         if let Some(node) = sink.node(key) {
-            let (found, expected) = (format!("options for `{word}`"), format!("options for `{}`", format.as_str()));
+            let found = format!("options for `{word}`");
+            let expected = format!("options for `{}`", format.as_str());
             faults.value(&sink.found(key, node, ()), &found, &expected, &format!("format = \"{word}\""));
         }
     }

@@ -73,7 +73,8 @@ fn limited_blocks<'t, 'a>(
         return blocks;
     }
     let at = section.key_at(key).unwrap_or_default();
-    let (found, expected) = (blocks.len().to_string(), format!("at most {CONSTRAINTS_MAX} of them"));
+    let found = blocks.len().to_string();
+    let expected = format!("at most {CONSTRAINTS_MAX} of them");
     let fix = "combine several values in one constraint with `regexp` or `set_contains_any`";
     faults.value_at(&section.full_key(key), at, &found, &expected, fix);
     Vec::new()
@@ -127,7 +128,8 @@ fn long_form(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constrai
     let operator = operator.map_or_else(|| "=".to_owned(), |found| found.value);
     let attribute = attribute(block, &operator, faults);
     let value = value(block, "value", faults);
-    let (attribute, value) = (attribute?, value?);
+    let attribute = attribute?;
+    let value = value?;
     (!has_bad_operator).then_some(Constraint {
         attribute,
         operator,

@@ -42,7 +42,8 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
     if let Some(place) = delay_max.as_ref().or(delay.as_ref())
         && policy.delay_ms > policy.delay_max_ms
     {
-        let (delay, most) = (format_ms(policy.delay_ms), format_ms(policy.delay_max_ms));
+        let delay = format_ms(policy.delay_ms);
+        let most = format_ms(policy.delay_max_ms);
         faults.value(
             place,
             &format!("`delay` {delay} is longer than `max_delay` {most}"),

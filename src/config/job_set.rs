@@ -28,7 +28,8 @@ pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Faults> {
     let mut seen = Vec::new();
     for word in words {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
-        let (key, value) = (key.trim(), value.trim().trim_matches('"'));
+        let key = key.trim();
+        let value = value.trim().trim_matches('"');
         if seen.contains(&key) {
             refuse(&mut faults, key, "a duplicate key", "each key once", "remove the duplicate");
             continue;

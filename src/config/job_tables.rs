@@ -286,7 +286,8 @@ fn excludes(blocks: &[Section<'_, '_>], faults: &mut FaultList) -> Vec<TablePatt
 /// Reads `filter.skip`. Returns the kinds of row change to skip, and the kinds of DDL to skip with their positions.
 pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<RowKind>, Vec<(DdlKind, Located<String>)>) {
     let filter = root.section("filter", &["skip"], faults);
-    let (mut rows, mut definitions) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut definitions = Vec::new();
     for kind in filter.texts("skip", "dml.delete", faults).unwrap_or_default() {
         let row_kind = match kind.value.as_str() {
             "dml.insert" => Some(RowKind::Insert),

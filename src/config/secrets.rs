@@ -213,7 +213,8 @@ impl SecretStore {
             if !allows_endpoint(&secret.endpoints, endpoint) {
                 return Err(endpoint_denied(name, endpoint));
             }
-            let (certificates, policy) = (secret.certificates.clone(), secret.policy());
+            let certificates = secret.certificates.clone();
+            let policy = secret.policy();
             return Ok(KnownPassword {
                 policy,
                 client_identity: read_pem(&secret.client_certificate_files)?,
@@ -473,7 +474,8 @@ impl SecretStore {
 /// Gives a new file or folder the same owner as `folder`. Otherwise, if root runs `peer secret set`, the user that runs the peer
 /// could not read the secret.
 fn inherit_owner(folder: &Path, made: &Path) -> std::io::Result<()> {
-    let (wanted, found) = (fs::metadata(folder)?, fs::metadata(made)?);
+    let wanted = fs::metadata(folder)?;
+    let found = fs::metadata(made)?;
     if wanted.uid() == found.uid() {
         return Ok(());
     }
@@ -706,7 +708,8 @@ mod tests {
     fn password_file_may_be_symlink_but_not_public() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
-        let (mounted, link) = (folder.path().join("mounted"), folder.path().join("link"));
+        let mounted = folder.path().join("mounted");
+        let link = folder.path().join("link");
         fs::write(&mounted, " se cret \r\n").expect("is written");
         fs::set_permissions(&mounted, fs::Permissions::from_mode(0o440)).expect("is ours");
         std::os::unix::fs::symlink(&mounted, &link).expect("a link");
@@ -728,7 +731,8 @@ mod tests {
     fn changing_certificates_keeps_password() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder);
-        let (old, new) = ("1".repeat(64), "2".repeat(64));
+        let old = "1".repeat(64);
+        let new = "2".repeat(64);
         let password = NewPassword::Text("word".into());
         store
             .set(

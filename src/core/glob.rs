@@ -3,7 +3,8 @@
 /// Whether the whole text matches the glob, in which `*` matches any sequence of characters and `?` any single character.
 pub(crate) fn matches_glob(glob: &str, text: &str) -> bool {
     let (glob, text): (Vec<char>, Vec<char>) = (glob.chars().collect(), text.chars().collect());
-    let (mut g, mut t) = (0, 0);
+    let mut g = 0;
+    let mut t = 0;
     let mut retry: Option<(usize, usize)> = None;
     while t < text.len() {
         match glob.get(g) {

@@ -66,7 +66,8 @@ impl Conversion {
         Faults(self.faults.into_iter().map(|(_, fault)| fault).collect()).or(())?;
         self.ignored.sort();
         self.ignored.dedup();
-        let (mut head, mut notes) = (JobFile::default(), Vec::new());
+        let mut head = JobFile::default();
+        let mut notes = Vec::new();
         head.comment(
             "Converted from a DTLE job file. If another job also writes to one of these tables, add merge = true to that table's \
              [[tables]] entry.",
@@ -82,7 +83,8 @@ impl Conversion {
                 "",
             ));
         }
-        let ((head, head_origins), (body, origins)) = (head.render(), self.file.render());
+        let (head, head_origins) = head.render();
+        let (body, origins) = self.file.render();
         let mut origins = [head_origins, origins].concat();
         if !self.cites_lines {
             origins.fill(0);

@@ -65,7 +65,9 @@ struct HclReader<'a> {
 impl HclReader<'_> {
     /// Converts an HCL block. `is_verbatim` is true inside a task's `config`, whose keys are DTLE's and are not renamed.
     fn block(&self, block: &Block, is_verbatim: bool) -> Result<DocumentNode, Fault> {
-        let (kind, line, mut fields) = (block.ident.as_str(), self.line(block), FieldList::new());
+        let kind = block.ident.as_str();
+        let line = self.line(block);
+        let mut fields = FieldList::new();
         if block.body.len() > BLOCK_ITEMS_MAX {
             return Err(syntax_fault(line, "a block with too many entries"));
         }
@@ -106,7 +108,8 @@ impl HclReader<'_> {
             // A task outside a group gets an implicit group with the task's name.
             ("job", "task") => {
                 let name = node.get("Name").map(|name| ("Name".to_owned(), name.clone()));
-                let (line, tasks) = (node.line, ("Tasks".to_owned(), list_of(node)));
+                let line = node.line;
+                let tasks = ("Tasks".to_owned(), list_of(node));
                 (
                     "TaskGroups".to_owned(),
                     DocumentNode {
@@ -184,7 +187,8 @@ impl HclReader<'_> {
 
 /// Converts an HCL attribute, in a block of the kind `block`, to the equivalent fields of Nomad's JSON.
 fn nomad_fields(block: &str, key: &str, node: DocumentNode) -> FieldList {
-    let (line, is_test) = (node.line, ["constraint", "affinity"].contains(&block));
+    let line = node.line;
+    let is_test = ["constraint", "affinity"].contains(&block);
     let operand = ("Operand".to_owned(), scalar(line, key));
     let as_text = |node: DocumentNode| node.as_text().map_or(node, |text| scalar(line, text));
     match key {
@@ -214,7 +218,8 @@ fn json_key(key: &str) -> String {
 
 /// Reads a duration such as `1h30m`.
 fn go_duration_ns(text: &str) -> Option<u64> {
-    let (mut rest, mut total) = (text, 0.0);
+    let mut rest = text;
+    let mut total = 0.0;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, next) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));

@@ -59,7 +59,8 @@ pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJ
     let job = read(text)?;
     let mut conversion = Conversion::new(text);
     let mut fields = Fields::new(&job, &mut conversion);
-    let (id, name) = (fields.text("ID", &mut conversion), fields.text("Name", &mut conversion));
+    let id = fields.text("ID", &mut conversion);
+    let name = fields.text("Name", &mut conversion);
     let Some(id) = id.or(name.clone()) else {
         return Err(document::syntax_fault(job.line, "the job has neither `ID` nor `Name`").into());
     };

@@ -75,7 +75,8 @@ const REFUSED: [(&str, &str); 5] = [
 pub(super) fn convert(tasks: DtleTasks<'_>, given_start: Option<&StartPoint>, conversion: &mut Conversion) {
     let DtleTasks { mut source, mut sink } = tasks;
     let own_source = source.config.block("ConnectionConfig", conversion);
-    let (own_target, sink_line) = (sink.config.block("ConnectionConfig", conversion), sink.config.line);
+    let own_target = sink.config.block("ConnectionConfig", conversion);
+    let sink_line = sink.config.line;
     let mut options = source.config;
     options.append(sink.config);
     let source_login = one_of(own_source, options.block("SrcConnectionConfig", conversion), conversion);
@@ -151,12 +152,12 @@ fn login(block: Option<Fields<'_>>, key: &str, line: usize, conversion: &mut Con
 
 /// Writes `start`, and returns whether the job begins with a copy. Of DTLE's four start options, the first that is set applies.
 fn start(options: &mut Fields<'_>, given: Option<&StartPoint>, conversion: &mut Conversion) -> bool {
-    let (gtid, from_now) = (options.text("Gtid", conversion), options.enabled("AutoGtid", conversion));
-    let (first_gtid, file) = (options.text("GtidStart", conversion), options.text("BinlogFile", conversion));
-    let (offset, only_copy) = (
-        options.number("BinlogPos", conversion),
-        options.enabled("SkipIncrementalCopy", conversion),
-    );
+    let gtid = options.text("Gtid", conversion);
+    let from_now = options.enabled("AutoGtid", conversion);
+    let first_gtid = options.text("GtidStart", conversion);
+    let file = options.text("BinlogFile", conversion);
+    let offset = options.number("BinlogPos", conversion);
+    let only_copy = options.enabled("SkipIncrementalCopy", conversion);
     let mut starts = Vec::new();
     starts.extend(gtid.map(|gtid| {
         (
@@ -215,7 +216,8 @@ fn start(options: &mut Fields<'_>, given: Option<&StartPoint>, conversion: &mut 
 
 fn mysql_sink(target: Option<Fields<'_>>, makes_copy: bool, options: &mut Fields<'_>, conversion: &mut Conversion) {
     login(target, "DestConnectionConfig", options.line, conversion);
-    let (drops, file) = (options.enabled("DropTableIfExists", conversion), &mut conversion.file);
+    let drops = options.enabled("DropTableIfExists", conversion);
+    let file = &mut conversion.file;
     file.comment(
         "DTLE writes inserts as REPLACE and ignores missing rows. source-wins is the closest policy; `peer conflicts` \
         lists the overwritten rows.",
@@ -245,10 +247,8 @@ fn kafka_sink(mut kafka: Fields<'_>, options: &mut Fields<'_>, conversion: &mut 
         .into_iter()
         .map(|broker| broker.value)
         .collect();
-    let (topic, per_table) = (
-        kafka.text("Topic", conversion),
-        kafka.flag("TopicWithSchemaTable", conversion),
-    );
+    let topic = kafka.text("Topic", conversion);
+    let per_table = kafka.flag("TopicWithSchemaTable", conversion);
     let file = conversion.file.at(kafka.line);
     file.key("kind", "kafka");
     file.key("brokers", brokers);

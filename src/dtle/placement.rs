@@ -81,7 +81,8 @@ impl PlacementRules {
         for mut block in fields.blocks("Spreads", conversion) {
             let mut targets = Vec::new();
             for mut target in block.blocks("SpreadTarget", conversion) {
-                let (value, percent) = (target.text("Value", conversion), target.number("Percent", conversion));
+                let value = target.text("Value", conversion);
+                let percent = target.number("Percent", conversion);
                 targets.push(json!({ "value": value.map(|value| value.value), "percent": percent.map(|percent| percent.value) }));
                 target.refuse_rest(conversion);
             }
@@ -156,7 +157,8 @@ pub(super) fn convert_job<'a>(job: &mut Fields<'a>, conversion: &mut Conversion)
         reschedule: job.block("Reschedule", conversion).into_iter().collect(),
         restart: Vec::new(),
     };
-    let (mut source, mut sink) = (None, None);
+    let mut source = None;
+    let mut sink = None;
     for mut group in job.blocks("TaskGroups", conversion) {
         group.discard(&["Name"]);
         if let Some(count) = group.number("Count", conversion).filter(|count| count.value != 1) {
@@ -319,16 +321,15 @@ fn restart(block: &mut Fields<'_>, conversion: &mut Conversion) -> Value {
             "has no effect: when a task has used up its restart attempts, it moves to another peer if one is available",
         );
     }
-    let (attempts, delay) = (block.number("Attempts", conversion), duration(block, "Delay", conversion));
+    let attempts = block.number("Attempts", conversion);
+    let delay = duration(block, "Delay", conversion);
     json!({ "attempts": attempts.map(|attempts| attempts.value), "interval": duration(block, "Interval", conversion), "delay": delay, "max_delay": delay })
 }
 
 fn reschedule(block: &mut Fields<'_>, conversion: &mut Conversion) -> Value {
     let unlimited = block.flag("Unlimited", conversion).map(|flag| flag.value);
-    let (attempts, interval) = (
-        block.number("Attempts", conversion).map(|attempts| attempts.value),
-        duration(block, "Interval", conversion),
-    );
+    let attempts = block.number("Attempts", conversion).map(|attempts| attempts.value);
+    let interval = duration(block, "Interval", conversion);
     match (unlimited, attempts) {
         (Some(true), _) | (None, None) => json!({}),
         (_, attempts) => json!({ "attempts": attempts.unwrap_or(0), "interval": interval }),

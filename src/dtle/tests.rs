@@ -156,7 +156,8 @@ fn unsupported_option_is_reported_with_line() {
         "ExpandSyntaxSupport = true",
         "ForeignKeyChecks = false",
     ] {
-        let (job, option) = (imported(&with(options)), options.split(' ').next().expect("a name"));
+        let job = imported(&with(options));
+        let option = options.split(' ').next().expect("a name");
         assert_eq!(job.notes[0].object, format!("`{option}` at line 7"));
         assert!(job.text.contains(&format!("# Line 7, {option}:")), "{}", job.text);
     }

@@ -57,7 +57,8 @@ pub(super) fn definition(data: &[u8]) {
         definition::with_plain_columns(sql, &["g".into()]),
     );
     let _ = (difference::is_same(sql, sql), difference::clauses(sql, sql, &[]));
-    let (session, collation) = (DdlSession::default(), "utf8mb4_0900_ai_ci");
+    let session = DdlSession::default();
+    let collation = "utf8mb4_0900_ai_ci";
     if let Ok(table) = interpreter::created(&TableName::new("s", "t"), sql.as_bytes(), &session, collation) {
         let _ = interpreter::altered(&table, alter.as_bytes(), &session, collation);
     }

@@ -95,7 +95,9 @@ impl Membership {
             pairs.extend(config.profile.encode());
             pairs.extend([Fact::Capacity(config.capacity).encode()]);
         })?;
-        let (cancel, ended, tasks) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
+        let cancel = CancellationToken::new();
+        let ended = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let spawn = |task: BoxFuture<'static, ()>| {
             let guard = ended.clone().drop_guard();
             tasks.spawn(task.map(move |()| drop(guard)));

@@ -61,7 +61,8 @@ async fn initial_sync(
     }
     let facts = membership.facts();
     let began = Instant::now();
-    let (mut compared, mut tries) = (BTreeSet::new(), BTreeMap::<NodeId, u32>::new());
+    let mut compared = BTreeSet::new();
+    let mut tries = BTreeMap::<NodeId, u32>::new();
     loop {
         let peers = Arc::clone(&facts.borrow());
         let others: Vec<&PeerFacts> = peers.iter().filter(|peer| !peer.is_self && peer.is_live()).collect();
@@ -275,7 +276,8 @@ mod tests {
 
     #[test]
     fn sync_failure_logging_is_throttled() {
-        let (mut failures, peer) = (Failures::default(), NodeId("other".into()));
+        let mut failures = Failures::default();
+        let peer = NodeId("other".into());
         let reported = (1..=300).filter(|_| failures.should_report(&peer)).count();
         assert_eq!(reported, 3);
         failures.forget(&peer);

@@ -116,7 +116,8 @@ pub async fn compare(endpoint: &Endpoint, addr: SocketAddr, table: &dyn SharedJo
         return Ok(SyncStats::default());
     };
     let Difference { want, give } = difference(&table.hashes(), &theirs)?;
-    let (part, last) = (|names| TableSync::WantPart { names }, |names| TableSync::Want { names });
+    let part = |names| TableSync::WantPart { names };
+    let last = |names| TableSync::Want { names };
     send_list(&mut stream, want, part, last).await?;
     let sent = send_named(&mut stream, table, &give).await?;
     send(&mut stream, &TableSync::Done).await?;
@@ -144,10 +145,8 @@ pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Resu
 async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
     let records = table.hashes();
     check_length(records.len())?;
-    let (part, last) = (
-        |records| TableSync::HashesPart { records },
-        |records| TableSync::Hashes { records },
-    );
+    let part = |records| TableSync::HashesPart { records };
+    let last = |records| TableSync::Hashes { records };
     send_list(stream, records, part, last).await?;
     let names = receive_wanted(stream).await?;
     let mut synced = receive_records(stream, table, None).await?;

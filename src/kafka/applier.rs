@@ -179,7 +179,8 @@ impl<'a> KafkaApplier<'a> {
     }
 
     async fn apply_other(&mut self, item: Item) -> Result<(), KafkaError> {
-        let (is_fresh, is_at_boundary) = (self.owner.progress().is_fresh(), self.unfinished.is_none());
+        let is_fresh = self.owner.progress().is_fresh();
+        let is_at_boundary = self.unfinished.is_none();
         match item {
             Item::Table { id, table } if is_fresh && id.0 as usize == self.first_tables.len() => {
                 self.first_tables.push(table);
@@ -250,7 +251,8 @@ impl<'a> KafkaApplier<'a> {
             gtid: part.gtid.to_string(),
             error,
         };
-        let (mut source, bytes_before) = (RecordSource::from_transaction(part, now_us()), self.group.bytes);
+        let mut source = RecordSource::from_transaction(part, now_us());
+        let bytes_before = self.group.bytes;
         let mut places = part.details.iter().flat_map(|details| &details.places);
         for change in &part.changes {
             if let Some(place) = places.next() {
@@ -299,7 +301,8 @@ impl<'a> KafkaApplier<'a> {
 
     async fn chunk(&mut self, chunk: &Chunk) -> Result<(), KafkaError> {
         self.close_group().await?;
-        let (progress, out_of_order) = (self.owner.progress(), || KafkaError::OutOfOrder("a chunk"));
+        let progress = self.owner.progress();
+        let out_of_order = || KafkaError::OutOfOrder("a chunk");
         let table = progress.tables.get(chunk.table.0 as usize).ok_or_else(out_of_order)?;
         let mut copy = match self.unfinished.take() {
             None => progress
@@ -329,7 +332,8 @@ impl<'a> KafkaApplier<'a> {
         let position = self.owner.progress().position.clone();
         let source = RecordSource::at(&position, now_us());
         let others = || self.owner.progress().copy.iter().filter(|row| row.table != before.table);
-        let (is_first_table, is_last_table) = (others().all(|row| row.rows == 0), others().all(|row| row.is_done));
+        let is_first_table = others().all(|row| row.rows == 0);
+        let is_last_table = others().all(|row| row.is_done);
         // A chunk without rows may still begin or end a table.
         for from in (0..chunk.rows.len().max(1)).step_by(ROWS_PER_BATCH) {
             let to = chunk.rows.len().min(from + ROWS_PER_BATCH);
@@ -440,7 +444,8 @@ impl<'a> KafkaApplier<'a> {
         mut emptied: Vec<TableName>,
         is_skipped: bool,
     ) -> Result<(), KafkaError> {
-        let (before, source) = (self.owner.progress(), RecordSource::from_schema_change(ddl, now_us()));
+        let before = self.owner.progress();
+        let source = RecordSource::from_schema_change(ddl, now_us());
         let concerned = affected_tables(ddl, before, next);
         let tables: Vec<_> = concerned
             .iter()
@@ -487,7 +492,8 @@ impl<'a> KafkaApplier<'a> {
     async fn commit_tables(&mut self, next: Progress) -> Result<(), KafkaError> {
         self.send().await?;
         self.owner.commit_tables(next, self.publisher.partitions()).await?;
-        let (meter, progress) = (self.report.meter(), self.owner.progress());
+        let meter = self.report.meter();
+        let progress = self.owner.progress();
         meter.started(progress.executed.gtids(), &progress.copy);
         meter.scope(progress.scope.as_deref());
         self.report_commit();
@@ -567,7 +573,8 @@ impl<'a> KafkaApplier<'a> {
     }
 
     fn report_commit(&mut self) {
-        let (group, progress) = (std::mem::take(&mut self.group), self.owner.progress());
+        let group = std::mem::take(&mut self.group);
+        let progress = self.owner.progress();
         self.committed_at = Instant::now();
         self.report.meter().committed(Committed {
             seq: progress.seq,

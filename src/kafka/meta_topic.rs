@@ -54,7 +54,8 @@ impl MetaWriter {
     /// Takes over the job's transactional id, and only then reads the topic. The takeover ends the previous owner's open
     /// transaction and prevents that owner from starting new ones. `seen` is the result of an earlier `read`.
     pub(crate) async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
-        let (mut producer, topic) = (start_producer(client, sink, seen).await?, sink.meta_topic.as_str().into());
+        let mut producer = start_producer(client, sink, seen).await?;
+        let topic = sink.meta_topic.as_str().into();
         // A broker that has just lost the partition's leadership may return a stale end offset. Commit a unique record first,
         // because reading it back proves that the read is complete.
         let mark = Bytes::from(serde_json::json!([sink.transactional_id(), rand::random::<u64>()]).to_string());

@@ -126,10 +126,8 @@ fn forbidden(database: &DatabaseSpec, wanted: String, option: String) -> Error {
 
 fn find(database: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
     let nowhere = SecretStore::new("secrets".into(), String::new());
-    let (store, endpoint) = (
-        STORE.get().unwrap_or(&nowhere),
-        secrets::endpoint(&database.host, database.port),
-    );
+    let store = STORE.get().unwrap_or(&nowhere);
+    let endpoint = secrets::endpoint(&database.host, database.port);
     let known = store.password(name, &endpoint, |variable| std::env::var(variable).ok());
     known.map_err(|reason| secret_error(database, reason))
 }

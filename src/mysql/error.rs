@@ -324,7 +324,8 @@ impl Error {
                 expected,
             } => redactable!("`{address}` sent {} where {expected} was expected", found),
             Self::RowMismatch { row, gtid, others } => {
-                let (operation, place) = (&row.operation, transaction_suffix(gtid, *others));
+                let operation = &row.operation;
+                let place = transaction_suffix(gtid, *others);
                 redactable!("{}, so the source's {operation} cannot be applied{place}", row.summary())
             }
             Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),

@@ -151,7 +151,8 @@ impl Grants {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();
         let grant = |schema: &&str| {
-            let (privileges, scope) = (privileges.join(", "), self.scope(schema));
+            let privileges = privileges.join(", ");
+            let scope = self.scope(schema);
             format!("GRANT {privileges} ON {scope} TO {}", self.account)
         };
         (!schemas.is_empty()).then(|| schemas.iter().map(grant).collect::<Vec<_>>().join("; "))

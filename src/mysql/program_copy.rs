@@ -45,10 +45,8 @@ pub(crate) async fn copy_programs(
     to: SchemaOnServer<'_>,
     is_following: bool,
 ) -> Result<CopiedPrograms, Error> {
-    let (mut source, mut target) = (
-        source_session::connect(from.database).await?,
-        Session::connect(to.database).await?,
-    );
+    let mut source = source_session::connect(from.database).await?;
+    let mut target = Session::connect(to.database).await?;
     // With this default schema, `SHOW CREATE VIEW` omits the schema name.
     source
         .execute(format!("SET NAMES utf8mb4; USE {}", quote::identifier(from.schema)))

@@ -69,7 +69,8 @@ pub(crate) fn date(value: DateTimeValue) -> String {
 
 /// `2026-01-31 23:59:59` and `fsp` fractional digits, without quotes.
 pub(crate) fn date_time(value: DateTimeValue, fsp: u8) -> String {
-    let (date, fraction) = (date(value), fraction(value.micros, fsp));
+    let date = date(value);
+    let fraction = fraction(value.micros, fsp);
     format!(
         "{date} {:02}:{:02}:{:02}{fraction}",
         value.hours, value.minutes, value.seconds

@@ -88,10 +88,8 @@ mod tests {
 
     #[test]
     fn huge_column_count_is_rejected_across_reads() {
-        let (end_of_rows, count) = (
-            [7, 0, 0, 1, 0xfe, 0, 0, 2, 0, 0, 0],
-            [9, 0, 0, 1, 0xfe, 0, 0, 0, 0, 0, 0, 4, 0],
-        );
+        let end_of_rows = [7, 0, 0, 1, 0xfe, 0, 0, 2, 0, 0, 0];
+        let count = [9, 0, 0, 1, 0xfe, 0, 0, 0, 0, 0, 0, 4, 0];
         for at_once in 1..30 {
             assert!(admits(&end_of_rows, 1000, at_once));
             assert!(!admits(&[&end_of_rows[..], &count].concat(), 1000, at_once));

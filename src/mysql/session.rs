@@ -292,7 +292,8 @@ impl Session {
         let limit = self.call_limit;
         let answer = self.call(limit, bytes_max.saturating_mul(2), "a query", async |conn| {
             let mut result = conn.query_iter(sql).await?;
-            let (mut rows, mut bytes) = (Vec::new(), 0);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
             while let Some(row) = result.next().await? {
                 bytes += row_bytes(&row);
                 if bytes > bytes_max {

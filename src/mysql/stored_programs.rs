@@ -152,11 +152,9 @@ fn with_standard_head(statement: &str, name: &str, table: &str) -> Option<String
         Regex::new(pattern).expect("a valid pattern")
     });
     let (head, [definer, timing, event]) = HEAD.captures(statement)?.extract();
-    let (name, table, when) = (
-        quote::identifier(name),
-        quote::identifier(table),
-        format!("{timing} {event}").to_uppercase(),
-    );
+    let name = quote::identifier(name);
+    let table = quote::identifier(table);
+    let when = format!("{timing} {event}").to_uppercase();
     Some(format!(
         "{definer} TRIGGER {name} {when} ON {table} FOR EACH ROW{}",
         &statement[head.len()..]
@@ -187,7 +185,8 @@ pub(crate) async fn try_trigger(session: &mut Session, trial_schema: &str, defin
     session
         .execute(format!("LOCK TABLES {} WRITE; UNLOCK TABLES", quote::table(table)))
         .await?;
-    let (schema, copy) = (quote::identifier(trial_schema), quote::qualified(trial_schema, &table.table));
+    let schema = quote::identifier(trial_schema);
+    let copy = quote::qualified(trial_schema, &table.table);
     session
         .execute(format!(
             "SET SESSION sql_log_bin = 0; CREATE SCHEMA IF NOT EXISTS {schema}; DROP TABLE IF EXISTS {copy}"
@@ -257,11 +256,9 @@ pub(crate) async fn set_events(session: &mut Session, events: &[ServerObject], e
     for event in events.iter().filter(|event| event.kind == ObjectKind::Event) {
         let found = find(session, event).await?;
         if let Some((user, host)) = found.as_ref().and_then(|program| program.definer.rsplit_once('@')) {
-            let (user, host, status) = (
-                quote::identifier(user),
-                quote::identifier(host),
-                if enable { "ENABLE" } else { "DISABLE" },
-            );
+            let user = quote::identifier(user);
+            let host = quote::identifier(host);
+            let status = if enable { "ENABLE" } else { "DISABLE" };
             session
                 .execute(format!("ALTER DEFINER = {user}@{host} EVENT {} {status}", quoted(event)))
                 .await?;

@@ -41,7 +41,9 @@ impl LoopGroup {
         T: Clone + Send + 'static,
         F: Future<Output: Send> + Send + 'static,
     {
-        let (input, stop, running) = (input.clone(), self.stop.clone(), self.running.clone());
+        let input = input.clone();
+        let stop = self.stop.clone();
+        let running = self.running.clone();
         self.supervisor.run(name, move || {
             let work = running.track_future(start(input.clone(), stop.clone()));
             async move { drop(work.await) }
@@ -81,7 +83,8 @@ pub(super) fn exchange_job_tables(
     first_sync: watch::Sender<FirstSync>,
 ) {
     loops.run("job-table-exchange", peer, move |peer, stop| {
-        let (membership, endpoint) = (peer.me().membership().clone(), peer.me().endpoint().clone());
+        let membership = peer.me().membership().clone();
+        let endpoint = peer.me().endpoint().clone();
         let table = Arc::new(peer.jobs().clone());
         table_exchange::run(membership, endpoint, table, expects_others, first_sync.clone(), stop)
     });

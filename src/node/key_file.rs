@@ -30,7 +30,9 @@ pub(super) async fn watch(
     stop: CancellationToken,
 ) {
     publish(key, &me);
-    let (mut before, mut judged, mut is_unreadable) = (Vec::new(), Vec::new(), false);
+    let mut before = Vec::new();
+    let mut judged = Vec::new();
+    let mut is_unreadable = false;
     while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         let now = match tokio::fs::read(&path).await {
             Ok(now) => now,

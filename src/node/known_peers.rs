@@ -25,7 +25,8 @@ pub(super) async fn remember(store: Arc<Store>, mut facts: watch::Receiver<Arc<V
         // restart before this one. Keeping a stale address is cheap, because it delays a start by only a few seconds.
         let is_changed = !members.is_empty() && written.as_ref() != Some(&members);
         if is_changed {
-            let (store, known) = (store.clone(), members.clone());
+            let store = store.clone();
+            let known = members.clone();
             let kept = tokio::task::spawn_blocking(move || store.set_known_peers(&known)).await;
             if let Ok(Err(error)) = kept {
                 warn!(%error, "cannot save the addresses of the other peers");

@@ -188,13 +188,16 @@ impl Listeners {
         }
         let served = LoopGroup::new(&parts.supervisor);
         for (name, listen_socket) in webs {
-            let (callers, runner, metrics) = (callers.clone(), runner.clone(), metrics.clone());
+            let callers = callers.clone();
+            let runner = runner.clone();
+            let metrics = metrics.clone();
             supervise_listener(&served, name, listen_socket, move |listen_socket, stop| {
                 http::serve(listen_socket, callers.clone(), runner.clone(), metrics.clone(), stop)
             });
         }
         if let Some(listener) = self.nomad {
-            let (callers, peer) = (callers.clone(), parts.handle.clone());
+            let callers = callers.clone();
+            let peer = parts.handle.clone();
             supervise_listener(
                 &served,
                 "nomad-listener",
@@ -316,7 +319,8 @@ impl RunningNode {
         let cluster_id = key.cluster_id();
         let own = store.cluster_of(&cluster_id).map_err(|error| refuse(error.fault()))?;
         if own != cluster_id {
-            let (path, found) = (config.key_file.clone(), cluster_id);
+            let path = config.key_file.clone();
+            let found = cluster_id;
             return Err(refuse(KeyError::OtherCluster { path, found, own }.fault()));
         }
         let endpoint_config = EndpointConfig {
@@ -367,7 +371,8 @@ impl RunningNode {
         let supervisor = Supervisor::start().await.map_err(not_started)?;
         supervisor.monitor("transport", me.endpoint().ended());
         supervisor.monitor(GOSSIP_COMPONENT, me.membership().ended());
-        let (loops, broadcast) = (LoopGroup::new(&supervisor), LoopGroup::new(&supervisor));
+        let loops = LoopGroup::new(&supervisor);
+        let broadcast = LoopGroup::new(&supervisor);
         let jobs = start_job_table(&me, &store, &supervisor, &broadcast)?;
         // Reachability must be published before placement first reads the roster.
         let reaching = shared_state(Prober::begin(me.clone(), jobs.watch()).await);

@@ -119,7 +119,8 @@ impl AccessStore {
     pub fn audit_after(&self, seen: &AuditSeen, own: &AuditSeen, bytes_max: usize) -> Result<Vec<AuditRecord>, StoreError> {
         self.store.read(|txn| {
             let table = txn.open_table(AUDIT)?;
-            let (mut bytes, mut records) = (0, Vec::new());
+            let mut bytes = 0;
+            let mut records = Vec::new();
             for (node, last) in own {
                 let first = seen.get(node).map_or(0, |seen| seen.saturating_add(1));
                 if first > *last {
@@ -236,7 +237,8 @@ mod tests {
     #[test]
     fn audit_logs_converge_after_exchange() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (a, b) = (store(&folder, "a"), store(&folder, "b"));
+        let a = store(&folder, "a");
+        let b = store(&folder, "b");
         a.append_audit(&[entry("1"), entry("3")]).expect("is written");
         b.append_audit(&[entry("2")]).expect("is written");
         for (from, to) in [(&a, &b), (&b, &a), (&a, &b)] {

@@ -165,7 +165,8 @@ pub struct SegmentFile {
 impl SegmentFile {
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         for piece in bytes.chunks(FRAME_BYTES) {
-            let (nonce, mut sealed) = (rand::random::<[u8; NONCE_LEN]>(), piece.to_vec());
+            let nonce = rand::random::<[u8; NONCE_LEN]>();
+            let mut sealed = piece.to_vec();
             self.key
                 .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), self.associated_data(), &mut sealed)
                 .expect("a frame is small");
@@ -180,7 +181,8 @@ impl SegmentFile {
 
     /// Syncs the appended frames to disk, and then durably replaces the index.
     pub fn commit(&self, segment: &RelaySegment) -> Result<(), StoreError> {
-        let (draft, index) = (self.path.with_extension("new"), self.path.with_extension("json"));
+        let draft = self.path.with_extension("new");
+        let index = self.path.with_extension("json");
         let write = || {
             self.file.sync_data()?;
             fs::write(&draft, serde_json::to_vec(segment)?)?;
@@ -203,7 +205,8 @@ impl SegmentFile {
     }
 
     fn read_frame(&mut self) -> io::Result<Vec<u8>> {
-        let (mut length, mut nonce) = ([0; 4], [0; NONCE_LEN]);
+        let mut length = [0; 4];
+        let mut nonce = [0; NONCE_LEN];
         self.file.read_exact(&mut length)?;
         self.file.read_exact(&mut nonce)?;
         let length = (u32::from_be_bytes(length) as usize).min(FRAME_BYTES);

@@ -144,7 +144,9 @@ impl AcceptContext {
         };
         handshake.succeeded();
         while let Ok((send, recv)) = connection.accept_bi().await {
-            let (context, peer, connection) = (self.clone(), peer.clone(), connection.clone());
+            let context = self.clone();
+            let peer = peer.clone();
+            let connection = connection.clone();
             self.tasks.spawn(async move {
                 let welcome = timeout(WELCOME_TIMEOUT, context.accept_stream(connection, peer, (send, recv)));
                 // Ignore errors. Either the other side disconnected, or it was refused and has been notified.

@@ -184,7 +184,8 @@ impl AdaptiveWindow {
             (self.loss.acked, self.loss.lost) = (0, 0);
         }
         let base = self.minimums.iter().min().unwrap_or(&epoch.round_trip).as_secs_f64();
-        let (round_trip, window) = (epoch.round_trip.as_secs_f64(), self.steady_window());
+        let round_trip = epoch.round_trip.as_secs_f64();
+        let window = self.steady_window();
         // The second term allows each flow a few extra packets in the queue. That favours flows with small windows, so that
         // competing flows converge to equal shares.
         let target = (base * QUEUE_FRACTION).clamp(QUEUE_BOUNDS.0, QUEUE_BOUNDS.1) + round_trip * WINDOW_MIN / window;

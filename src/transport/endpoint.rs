@@ -175,7 +175,8 @@ impl Endpoint {
             revocations,
         };
         let (streams, incoming) = mpsc::channel(WAITING_MAX);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let handshakes = Handshakes::default();
         let acceptor = Acceptor::new(
             endpoint.clone(),

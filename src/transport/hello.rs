@@ -103,7 +103,8 @@ pub(super) fn priority(kind: StreamKind) -> i32 {
 /// # Errors
 /// The reason for the refusal.
 pub fn validate(local: &LocalIdentity, hello: &Hello, certified: &NodeId) -> Result<(), HelloRefusal> {
-    let (theirs, ours) = (hello.wire_version, local.wire_version);
+    let theirs = hello.wire_version;
+    let ours = local.wire_version;
     if theirs != ours {
         let text = format!(
             "wire version is {theirs} at peer `{}`, {ours} at peer `{}`",
@@ -114,7 +115,8 @@ pub fn validate(local: &LocalIdentity, hello: &Hello, certified: &NodeId) -> Res
             text,
         });
     }
-    let (theirs, ours) = (&hello.cluster_name, &local.cluster_name);
+    let theirs = &hello.cluster_name;
+    let ours = &local.cluster_name;
     if theirs != ours {
         let text = format!(
             "cluster name is `{theirs}` at peer `{}`, `{ours}` at peer `{}`",

@@ -751,10 +751,8 @@ mod tests {
 
     #[test]
     fn both_cas_are_trusted_and_first_signs() {
-        let (old, new) = (
-            ClusterKey::generate().expect("random"),
-            ClusterKey::generate().expect("random"),
-        );
+        let old = ClusterKey::generate().expect("random");
+        let new = ClusterKey::generate().expect("random");
         let both = parse(&format!("{}{}", pem_of(&new), pem_of(&old))).expect("two");
         assert_eq!(both.authorities().len(), 2);
         assert_eq!(both.cluster_id(), new.cluster_id());

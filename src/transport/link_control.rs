@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn algorithm_is_per_connection() {
-        let (one, other) = (begins_with(Congestion::Cubic), begins_with(Congestion::Cubic));
+        let one = begins_with(Congestion::Cubic);
+        let other = begins_with(Congestion::Cubic);
         let before = other.window();
         handed_out(&*one).choose(Congestion::Capped(10_000_000));
         assert_eq!(other.window(), before);

@@ -716,7 +716,8 @@ mod tests {
 
     /// One change for each variant of `ChangeHead`.
     fn every_change() -> Vec<Change> {
-        let (table, row) = (SchemaId(3), Row(Bytes::from_static(b"row")));
+        let table = SchemaId(3);
+        let row = Row(Bytes::from_static(b"row"));
         let image = PartialRow {
             row: row.clone(),
             present: Bytes::from_static(&[5]),
@@ -741,7 +742,8 @@ mod tests {
 
     /// One item for each variant of `Head`, except `Start`.
     fn every_item() -> Vec<Item> {
-        let (id, uuid) = (SchemaId(3), "3e11fa47-71ca-11e1-9e33-c80aa9429562");
+        let id = SchemaId(3);
+        let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let gtid = |text: &str| text.parse::<TransactionId>().expect(text);
         let txn = || TxnPart::whole(gtid(&format!("{uuid}:tag:9")), every_change());
         let of_mariadb = TxnPart::whole(gtid("0-1-9"), every_change().split_off(6));

@@ -148,7 +148,8 @@ impl AuditLog {
 
     /// Counts a change against the caller's rate limit, and returns whether the change is allowed.
     pub fn admits_change(&self, caller: &Caller) -> bool {
-        let (now, mut changes) = (Instant::now(), self.changes.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = Instant::now();
+        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || RateLimiter::new(CHANGE_BURST, CHANGE_DELAY, now);
         caller.has_role(Role::Admin)
             || changes

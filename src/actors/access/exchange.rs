@@ -79,7 +79,8 @@ impl SharedAccess {
     /// Publishes this peer's state hash and synchronizes with peers whose hash differs, until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let facts = self.me.membership().facts();
-        let (mut published, mut turn) = (String::new(), 0_usize);
+        let mut published = String::new();
+        let mut turn = 0_usize;
         while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
             let root = self.root_hash();
             if root != published {

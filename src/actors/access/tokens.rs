@@ -52,7 +52,8 @@ impl Tokens {
         if !change(&mut table)? {
             return Ok(());
         }
-        let (store, table) = (self.store.clone(), Arc::new(table));
+        let store = self.store.clone();
+        let table = Arc::new(table);
         let written = Arc::clone(&table);
         let written = spawn_blocking(move || store.set_tokens(&written)).await;
         written.expect("writing does not panic, and nobody cancels it")?;

@@ -46,7 +46,8 @@ pub(super) async fn drive(peer: PeerHandle, job: JobName, state: Cutover) {
     let Some(spec) = state.spec.clone().filter(|spec| spec.name == job) else {
         return;
     };
-    let (mut step, servers) = (CutoverStep::of(state.phase), ServerPair::new(&peer, &spec, &state));
+    let mut step = CutoverStep::of(state.phase);
+    let servers = ServerPair::new(&peer, &spec, &state);
     let mut driver = Driver {
         peer: &peer,
         spec: &spec,
@@ -88,7 +89,10 @@ struct Driver<'a> {
 
 impl Driver<'_> {
     async fn perform_with_timeout(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
-        let (peer, job, number, timeout_ms) = (self.peer, &self.spec.name, self.state.number, self.state.options.timeout_ms);
+        let peer = self.peer;
+        let job = &self.spec.name;
+        let number = self.state.number;
+        let timeout_ms = self.state.options.timeout_ms;
         let left = Duration::from_millis(timeout_ms.saturating_sub(self.held_ms()));
         let late = if self.state.options.wait_for_quiet {
             self.fault(
@@ -350,7 +354,8 @@ impl Driver<'_> {
     /// Waits until the source is quiet: no transaction is writing to the job's tables, the target has caught up, and no row has
     /// been replicated for `QUIET`.
     async fn await_quiet(&mut self) -> Result<(), Fault> {
-        let (mut written, mut since) = (None, Instant::now());
+        let mut written = None;
+        let mut since = Instant::now();
         loop {
             let asked_at = Instant::now();
             let source = self
@@ -459,7 +464,8 @@ impl Driver<'_> {
     }
 
     async fn start_failback(&mut self) -> Result<(), Fault> {
-        let (name, instance) = (failback_name(&self.spec.name), self.state.failback_instance());
+        let name = failback_name(&self.spec.name);
+        let instance = self.state.failback_instance();
         let known = self.failback();
         if known.as_ref().is_some_and(|back| back.instance == instance) {
             return Ok(());
@@ -511,10 +517,8 @@ impl Driver<'_> {
                 Ok(Ok(_))
             );
         if !self.state.options.no_failback && !streams {
-            let (found, expected) = (
-                "the switch is complete, but the failback job is not streaming",
-                "replication from the new source to the old source",
-            );
+            let found = "the switch is complete, but the failback job is not streaming";
+            let expected = "replication from the new source to the old source";
             self.failure = Some(switch_refused(
                 &self.spec.name,
                 found,
@@ -526,11 +530,9 @@ impl Driver<'_> {
 
     /// Enters `phase`. Returns only once the phase is on disk and has been pushed to the other peers.
     async fn enter(&mut self, phase: CutoverPhase) {
-        let (source, target, back) = (
-            format_address(&self.state.source),
-            format_address(&self.state.target),
-            failback_name(&self.spec.name),
-        );
+        let source = format_address(&self.state.source);
+        let target = format_address(&self.state.target);
+        let back = failback_name(&self.spec.name);
         let step = match phase {
             CutoverPhase::Ready => "Waiting for --exec-before.".to_owned(),
             CutoverPhase::Holding => {
@@ -706,7 +708,8 @@ fn has_applied(sink: &SinkStatus, wanted: &TransactionSet) -> bool {
 
 /// Waits until register `R` in the job's record equals `value`.
 async fn await_register<R: Register + PartialEq>(peer: &PeerHandle, job: &JobName, value: R) {
-    let (mut table, wanted) = (peer.jobs().watch(), Some(value));
+    let mut table = peer.jobs().watch();
+    let wanted = Some(value);
     if table
         .wait_for(|table| table.get(job).and_then(|record| R::of(record)) == wanted)
         .await

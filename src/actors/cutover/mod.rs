@@ -26,7 +26,8 @@ use crate::core::ownership::first_sync::FirstSync;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
-    let (mut table, mut tasks) = (peer.jobs().watch(), BTreeMap::new());
+    let mut table = peer.jobs().watch();
+    let mut tasks = BTreeMap::new();
     while let Some(Ok(Ok(())) | Err(_)) = stop.run_until_cancelled(timeout(POLL_INTERVAL, table.changed())).await {
         let mut before: BTreeMap<_, AbortOnDropHandle<()>> = std::mem::take(&mut tasks);
         for record in peer.jobs().view().records() {

@@ -156,7 +156,9 @@ pub(super) async fn compare(
         definitions_only,
         ..VerifyRequest::default()
     };
-    let (job, mut order, mut seen_at) = (&spec.name, Some(whole.clone()), Instant::now());
+    let job = &spec.name;
+    let mut order = Some(whole.clone());
+    let mut seen_at = Instant::now();
     let report = loop {
         let record = peer.jobs().view().get(job).cloned().unwrap_or_default();
         match peer.verifications().ask(peer, &record, order.take()).await {

@@ -135,7 +135,8 @@ impl Readiness<'_> {
     }
 
     async fn check_servers(&mut self) {
-        let (peer, spec) = (self.peer, self.spec);
+        let peer = self.peer;
+        let spec = self.spec;
         let tables = job_tables(peer.me(), spec).await;
         let schemas: BTreeSet<String> = tables.iter().map(|table| table.source.schema.clone()).collect();
         if schemas.is_empty() {
@@ -239,7 +240,8 @@ impl Readiness<'_> {
             );
         }
         let others = self.check_other_jobs(source, target);
-        let (options, steps) = (&self.cutover.options, &mut self.cutover.steps);
+        let options = &self.cutover.options;
+        let steps = &mut self.cutover.steps;
         if !options.wait_for_quiet {
             let jobs = if others.is_empty() {
                 String::new()
@@ -288,7 +290,8 @@ impl Readiness<'_> {
         }
         // Objects that can bypass `read_only` on the source matter only with a failback job, or if they are copied to the target.
         // Without a failback job, the source stays `super_read_only`, which blocks all writers.
-        let (has_failback, moved) = (!options.no_failback, self.cutover.events.clone());
+        let has_failback = !options.no_failback;
+        let moved = self.cutover.events.clone();
         let on_source = source.survey.unfenced.iter().filter(|object| {
             has_failback && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
         });
@@ -414,7 +417,8 @@ impl Readiness<'_> {
         let is_at = |database: &DatabaseSpec, (host, port): &(String, u16)| {
             database.host.eq_ignore_ascii_case(host) && database.port == *port
         };
-        let (table, mut names) = (self.peer.jobs().view(), Vec::new());
+        let table = self.peer.jobs().view();
+        let mut names = Vec::new();
         for record in table
             .records()
             .filter(|record| record.name != self.spec.name && !Cutover::has_retired(record))
@@ -453,7 +457,8 @@ impl Readiness<'_> {
     }
 
     fn check_objects(&mut self, source: &ServerReply, target: &ServerReply, tables: &[JobTableInfo]) {
-        let (source, target) = (&source.survey, &target.survey);
+        let source = &source.survey;
+        let target = &target.survey;
         // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
         // schema.
         let is_whole =

@@ -213,7 +213,8 @@ impl SharedJobTable for JobTable {
     fn merge(&self, records: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<BadRecord>> {
         Box::pin(async move {
             let refused = |reason: String| BadRecord { name: None, reason };
-            let (mut good, mut bad) = (Vec::new(), Vec::new());
+            let mut good = Vec::new();
+            let mut bad = Vec::new();
             for bytes in &records {
                 match record_admission::admit(bytes, self.clock.wall_ms().saturating_mul(1000)) {
                     Ok(record) => good.push(record),

@@ -267,7 +267,8 @@ impl JobNomination {
     /// ended.
     pub(crate) fn policy_event(&self, now_ms: u64) -> Option<NominationEvent> {
         let policy = self.spec.as_ref()?.policy();
-        let (record, run) = (self.record.as_ref()?, self.run_id()?);
+        let record = self.record.as_ref()?;
+        let run = self.run_id()?;
         let interval = Duration::from_millis(policy.reschedule.interval_ms);
         let moves = moves_of(record, &run, now_ms, interval);
         Some(NominationEvent::PolicySeen { policy, moves })
@@ -295,7 +296,8 @@ impl JobNomination {
 
     /// Returns the status of retries after a failure. `None` if nothing failed, or if another peer is trying to run the job.
     pub(crate) fn retry(&self, peer: &str, clock: &Clock) -> Option<RetryReport> {
-        let (standing, failure) = (self.state.retry_status(clock.now())?, self.failure.as_ref()?);
+        let standing = self.state.retry_status(clock.now())?;
+        let failure = self.failure.as_ref()?;
         Some(retry_report(peer, standing, self.state.is_active(), failure, clock))
     }
 
@@ -307,7 +309,8 @@ impl JobNomination {
         above: Epoch,
         table: impl Iterator<Item = &'a JobRecord>,
     ) -> Option<StartSink> {
-        let (record, run) = (self.record.as_ref()?, self.run.as_ref()?);
+        let record = self.record.as_ref()?;
+        let run = self.run.as_ref()?;
         self.runs_with = Some(run.dot.clone());
         let spec = self.spec.clone()?;
         Some(StartSink {
@@ -456,7 +459,8 @@ mod tests {
 
     #[test]
     fn placement_edit_triggers_reranking() {
-        let (mut nomination, view) = (JobNomination::new(node("me")), view());
+        let mut nomination = JobNomination::new(node("me"));
+        let view = view();
         let record = submitted("shanghai");
         let id = record.job_id();
         nomination.update(&record);
@@ -485,7 +489,8 @@ mod tests {
 
     #[test]
     fn only_live_changes_avoid_sink_restart() {
-        let (mut nomination, view) = (JobNomination::new(node("me")), view());
+        let mut nomination = JobNomination::new(node("me"));
+        let view = view();
         let feed = |nomination: &mut JobNomination, record: &Arc<JobRecord>, at: u64| -> Vec<NominationEffect> {
             let id = record.job_id();
             nomination.update(record);
@@ -526,7 +531,8 @@ mod tests {
 
     #[test]
     fn constraint_edit_stops_only_ineligible_sink() {
-        let (mut nomination, view) = (JobNomination::new(node("me")), view());
+        let mut nomination = JobNomination::new(node("me"));
+        let view = view();
         let first = submitted("beijing");
         let id = first.job_id();
         let feed = |nomination: &mut JobNomination, record: &Arc<JobRecord>| -> Vec<NominationEffect> {

@@ -48,7 +48,8 @@ pub(crate) fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, f
 /// Pings the last owner and inspects the target concurrently. Returns the result of the first check that finds a live owner, or
 /// `None` if neither does.
 async fn probe_owner(me: &PeerContext, search: &Search) -> Option<Duration> {
-    let (asking, reading) = (ping_owner(me, search.owner.as_ref()), read_target(me, search));
+    let asking = ping_owner(me, search.owner.as_ref());
+    let reading = read_target(me, search);
     tokio::pin!(asking, reading);
     tokio::select! {
         answered = &mut asking => match answered {

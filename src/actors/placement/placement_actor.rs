@@ -79,7 +79,8 @@ impl PlacementState {
         let first_sync = self.me().first_sync();
         let is_synced = first_sync != self.first_sync;
         self.first_sync = first_sync;
-        let (table, view) = (self.args.jobs.view(), self.me().view());
+        let table = self.args.jobs.view();
+        let view = self.me().view();
         let mut ids = self.apply_table(&table);
         if is_late || is_synced || !Arc::ptr_eq(&self.seen.1, &view.roster) {
             ids.extend(self.active_jobs());
@@ -165,7 +166,8 @@ impl PlacementState {
     }
 
     fn step(&mut self, id: &JobId, event: NominationEvent, myself: &ActorRef<PlacementMsg>) {
-        let (now, random) = (self.args.ports.clock.now(), (self.args.ports.random)());
+        let now = self.args.ports.clock.now();
+        let random = (self.args.ports.random)();
         let Some(nomination) = self.nominations.get_mut(id) else {
             return;
         };
@@ -219,7 +221,9 @@ impl PlacementState {
                     owner,
                     sink: nomination.sink(),
                 };
-                let (me, job, myself) = (self.me().clone(), id.clone(), myself.clone());
+                let me = self.me().clone();
+                let job = id.clone();
+                let myself = myself.clone();
                 owner_search::spawn(me, search, &self.stop, move |lasts| {
                     drop(myself.cast(PlacementMsg::OwnerAnswered { job, lasts }))
                 });
@@ -295,7 +299,8 @@ impl Drop for PlacementState {
 /// Sends `Review` to the actor whenever the job table, the roster or the first-sync state changes, and whenever this peer's
 /// gossip loop is delayed.
 pub(crate) async fn watch_changes(me: PeerContext, mut table: watch::Receiver<Arc<TableView>>, actor: ActorRef<PlacementMsg>) {
-    let (mut roster, mut late) = (me.roster(), me.membership().late());
+    let mut roster = me.roster();
+    let mut late = me.membership().late();
     let mut first_sync = me.watch_first_sync();
     loop {
         let is_changed = tokio::select! {

@@ -43,7 +43,8 @@ pub(crate) async fn is_evaluator(peer: &PeerHandle) -> bool {
 
 /// Requests the health of all live peers concurrently.
 pub(crate) async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
-    let (view, mut all) = (peer.view(), ClusterHealth::default());
+    let view = peer.view();
+    let mut all = ClusterHealth::default();
     let questions: Vec<_> = alerting_peers(&view.roster).map(|member| ask(peer, member)).collect();
     let asked_ms = peer.wall_ms();
     for (name, health, answered_ms) in join_all(questions).await.into_iter().flatten() {

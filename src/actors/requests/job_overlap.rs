@@ -60,7 +60,9 @@ pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[J
 /// Returns the target tables of this job that other jobs in the job table also write to. Runs on a blocking thread, because it
 /// compiles the table patterns of all those jobs.
 pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
-    let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
+    let table = jobs.view();
+    let spec = with_primaries(spec.clone());
+    let own = own.to_vec();
     let writers = tokio::task::spawn_blocking(move || {
         let others = table.records().filter(|record| record.is_alive() && record.name != spec.name);
         let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
@@ -80,7 +82,9 @@ pub(super) struct Topology {
 /// Finds the replication rings and duplicate paths that the job would form with other jobs. Runs on a blocking thread, because it
 /// compiles the table patterns of all jobs.
 pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Topology {
-    let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
+    let table = jobs.view();
+    let spec = with_primaries(spec.clone());
+    let own = own.to_vec();
     let found = tokio::task::spawn_blocking(move || {
         let others = table.records().filter_map(|record| OtherJob::new(record));
         let others: Vec<_> = others

@@ -128,7 +128,8 @@ impl<'a> RemoteServer<'a> {
     }
 
     async fn send(&self, node: &NodeId, order: &ServerCommand) -> Result<ServerReply, Fault> {
-        let (job, server) = (self.spec.name.clone(), self.server.clone());
+        let job = self.spec.name.clone();
+        let server = self.server.clone();
         let response = if self.peer.me().is_self(node) {
             let answered = timeout(REQUEST_TIMEOUT, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
             if let Ok(answered) = answered {
@@ -136,7 +137,8 @@ impl<'a> RemoteServer<'a> {
             }
             None
         } else {
-            let (is_source, order) = (self.task == Task::Source, Json::new(order.clone()));
+            let is_source = self.task == Task::Source;
+            let order = Json::new(order.clone());
             self.peer
                 .me()
                 .request(

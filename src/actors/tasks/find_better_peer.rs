@@ -37,7 +37,8 @@ const RESPONSE_MAX: Duration = Duration::from_secs(3);
 pub(crate) fn find_better_peer(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> FindBetterPeer {
     let me = me.clone();
     Arc::new(move || {
-        let (me, spec) = (me.clone(), spec.borrow().clone());
+        let me = me.clone();
+        let spec = spec.borrow().clone();
         Box::pin(async move {
             // Do not move the sink as long as this peer can reach at least one source peer.
             if timeout(PROBE_TIMEOUT, reaches_source(&me, &spec)).await == Ok(true) {

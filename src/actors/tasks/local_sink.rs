@@ -188,11 +188,13 @@ impl LocalSink {
     /// Returns an updated claim to publish in two cases. One is that the job has just made its first commit. The other is that
     /// this sink now reports its own progress, so the previous sink's progress is removed from the claim.
     pub(crate) fn updated_claim(&mut self) -> Option<Claim> {
-        let (claim, status) = (self.claim.as_mut().filter(|_| self.actor.is_some())?, self.status.borrow());
+        let claim = self.claim.as_mut().filter(|_| self.actor.is_some())?;
+        let status = self.status.borrow();
         let has_begun = claim.began.is_none() && status.phase != SinkPhase::Starting;
         let is_measured = claim.last.is_some() && !status.read.is_empty();
         if has_begun {
-            let (source_uuid, target_uuid) = (status.source_uuid.clone(), claim.target_uuid.clone());
+            let source_uuid = status.source_uuid.clone();
+            let target_uuid = claim.target_uuid.clone();
             claim.began = Some(Box::new(FirstCommit {
                 source_uuid,
                 target_uuid,

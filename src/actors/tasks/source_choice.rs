@@ -16,7 +16,8 @@ use crate::flow::sink::task::{ChooseSource, LeaveSource, SourcePeer};
 /// rank last.
 pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
     Arc::new(move |avoid: &[NodeId]| {
-        let (spec, roster) = (spec.borrow().clone(), roster.borrow().clone());
+        let spec = spec.borrow().clone();
+        let roster = roster.borrow().clone();
         // `other` is the peer that runs the job's sink. That is this peer, because only the sink's owner chooses a source.
         let now = RankContext {
             avoid,
@@ -46,7 +47,9 @@ pub(crate) fn source_monitor(
     roster: watch::Receiver<Arc<Roster>>,
 ) -> LeaveSource {
     Arc::new(move |source: NodeId| {
-        let (choose, mut spec, mut roster) = (choose.clone(), spec.clone(), roster.clone());
+        let choose = choose.clone();
+        let mut spec = spec.clone();
+        let mut roster = roster.clone();
         Box::pin(async move {
             loop {
                 let had_better_go = should_move(&spec.borrow_and_update(), &roster.borrow_and_update(), &source);

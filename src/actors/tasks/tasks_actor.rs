@@ -255,7 +255,8 @@ impl TasksState {
             self.published_counts = counts;
         }
         let table = self.jobs.view();
-        let (sinks, now_ms) = (&self.sinks, self.me.wall_ms());
+        let sinks = &self.sinks;
+        let now_ms = self.me.wall_ms();
         self.idle_lags
             .update(table.records().map(AsRef::as_ref), self.me.node(), now_ms, |job| {
                 sinks.get(job).is_some_and(LocalSink::is_running)

@@ -347,7 +347,8 @@ impl ContinuousVerifier {
         info!(job = %self.job, rows = estimate, rate, is_new, "full comparison started");
         let (sender, found) = watch::channel(report);
         let mut comparing = std::pin::pin!(comparison::run(self.args(tables, copy, sender)));
-        let (mut polls, mut keeps) = (interval(POLL_INTERVAL), interval(SAVE_INTERVAL));
+        let mut polls = interval(POLL_INTERVAL);
+        let mut keeps = interval(SAVE_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counted = found.borrow().differences();
         let mut note_differences = |report: &VerifyReport| {

@@ -43,9 +43,14 @@ pub(super) fn report_handler() -> RowHandler {
 /// Returns a row handler that can repair rows on the target. If another peer takes over the job, that peer kills the handler's
 /// connection, which stops the repair.
 pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_source: QuerySource) -> RowHandler {
-    let (peer, job, sink) = (peer.clone(), job.clone(), sink.clone());
+    let peer = peer.clone();
+    let job = job.clone();
+    let sink = sink.clone();
     Arc::new(move |table, wrong, repair| {
-        let (peer, job, sink, ask_source) = (peer.clone(), job.clone(), sink.clone(), ask_source.clone());
+        let peer = peer.clone();
+        let job = job.clone();
+        let sink = sink.clone();
+        let ask_source = ask_source.clone();
         Box::pin(async move {
             let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
             let mut outcomes = wrong

@@ -238,14 +238,12 @@ impl Verifications {
             return Err(not_running(&job.name));
         }
         if tables.is_empty() {
-            let (found, fix) = (
-                "the job has no tables yet".into(),
-                format!(
-                    "check the names in `peer show {}`, or wait until the job has started",
-                    job.name
-                )
-                .into(),
-            );
+            let found = "the job has no tables yet".into();
+            let fix = format!(
+                "check the names in `peer show {}`, or wait until the job has started",
+                job.name
+            )
+            .into();
             return Err(Fault {
                 found,
                 fix,
@@ -293,7 +291,8 @@ impl Verifications {
             report: sender.clone(),
         };
         info!(job = %job, tables = report.tables.len(), "comparison started");
-        let (known, peer) = (self.clone(), peer.clone());
+        let known = self.clone();
+        let peer = peer.clone();
         tokio::spawn(async move {
             let ended = sender.subscribe();
             if run(peer.clone(), &job, args, target, sender, stop).await {
@@ -308,9 +307,13 @@ impl Verifications {
     /// Returns a function that queries the source through a peer, which may be this one. The function uses the first peer that is
     /// eligible for the source task and can log in.
     pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
-        let (peer, spec, known) = (peer.clone(), Arc::new(spec.clone()), self.clone());
+        let peer = peer.clone();
+        let spec = Arc::new(spec.clone());
+        let known = self.clone();
         Arc::new(move |table, rows| {
-            let (peer, spec, known) = (peer.clone(), Arc::clone(&spec), known.clone());
+            let peer = peer.clone();
+            let spec = Arc::clone(&spec);
+            let known = known.clone();
             Box::pin(async move {
                 let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
                     while_: "both sides were being compared, because the job is switching to another source server",
@@ -420,12 +423,10 @@ async fn is_comparable(peer: &PeerHandle, job: &JobName) -> bool {
 /// Compares the tables, and then lists the missing tables: those that the job selects on the source but has not created on the
 /// target.
 async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
-    let (ask_source, applied, report, first) = (
-        args.ask_source.clone(),
-        args.applied.clone(),
-        args.report.clone(),
-        args.tables.first().cloned(),
-    );
+    let ask_source = args.ask_source.clone();
+    let applied = args.applied.clone();
+    let report = args.report.clone();
+    let first = args.tables.first().cloned();
     comparison::run(args).await?;
     let Some(first) = first.filter(|_| report.borrow().order.tables.is_empty()) else {
         return Ok(());
@@ -587,7 +588,8 @@ async fn run(
     {
         feed.offer_proof(last.clone(), started_at);
     }
-    let (rows, differences) = (last.rows(), last.differences());
+    let rows = last.rows();
+    let differences = last.differences();
     // Save the report before publishing it. As soon as a caller sees that this comparison has ended, it may start another one,
     // which reads this report from the target.
     let is_kept = store_report(&target, job, &last).await;
@@ -636,16 +638,21 @@ fn interrupted(mut report: VerifyReport) -> VerifyReport {
 }
 
 pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
-    let (feeds, job) = (peer.me().verify_feeds().clone(), job.clone());
+    let feeds = peer.me().verify_feeds().clone();
+    let job = job.clone();
     Arc::new(move || feeds.get(&job).map(|feed| feed.applied()))
 }
 
 /// Returns a function that checks whether a table has been copied again since the comparison began. `before` is the copy state at
 /// that time.
 pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsCopiedAgain {
-    let (target, job, before) = (target.clone(), job.clone(), Arc::new(before));
+    let target = target.clone();
+    let job = job.clone();
+    let before = Arc::new(before);
     Arc::new(move |table: TableName| {
-        let (target, job, before) = (target.clone(), job.clone(), before.clone());
+        let target = target.clone();
+        let job = job.clone();
+        let before = before.clone();
         Box::pin(async move {
             let now = target.copy_of(&job, &table).await?;
             let before = before.iter().find(|row| row.table == table);

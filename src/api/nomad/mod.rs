@@ -166,7 +166,8 @@ impl NomadCall {
 
     /// Creates or updates a job, and starts it again if it was stopped or has failed.
     async fn register(&self, view: &NomadView) -> Result<Value, CommandError> {
-        let (file, request) = (self.job_text()?, self.json());
+        let file = self.job_text()?;
+        let request = self.json();
         Access::write(Role::Operator, AccessScope::Text).check(&self.context.caller, "submit")?;
         let known = file
             .any_job_name()

@@ -177,7 +177,8 @@ impl NomadJob<'_> {
     pub(super) fn evaluation(&self) -> Value {
         let mut failed = Map::new();
         for task in TASKS.into_iter().filter(|task| self.has_no_peer(*task)) {
-            let (verdicts, mut reasons) = (self.ranking(task).verdicts, BTreeMap::<String, u32>::new());
+            let verdicts = self.ranking(task).verdicts;
+            let mut reasons = BTreeMap::<String, u32>::new();
             verdicts
                 .iter()
                 .for_each(|verdict| *reasons.entry(verdict.rule.clone()).or_default() += 1);
@@ -233,7 +234,8 @@ impl NomadJob<'_> {
     }
 
     fn allocation(&self, task: Task) -> Option<Value> {
-        let (peer, (group, name)) = (self.peer_of(task)?, self.names_of(task));
+        let peer = self.peer_of(task)?;
+        let (group, name) = self.names_of(task);
         let since = &self.job.record.claim.as_ref()?.at;
         let member = self.job.roster.iter().find(|member| member.id == *peer);
         let status = match self.client_status() {

@@ -50,7 +50,8 @@ impl PeerCommand for Audit {
     async fn run(self, peer: &PeerHandle) -> Result<AuditView, CommandError> {
         // Synchronize first, because entries that other peers wrote in the last second may not have arrived yet.
         let reached = peer.access().exchange_with_all().await;
-        let (caller, job) = (peer.caller().clone(), self.job);
+        let caller = peer.caller().clone();
+        let job = self.job;
         let is_wanted = move |entry: &AuditEntry| entry.is_visible_to(&caller) && (job.is_none() || entry.job == job);
         let entries = peer
             .access()

@@ -49,7 +49,8 @@ impl PeerCommand for RevokePeer {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<RevocationView, CommandError> {
-        let (roster, mut list) = (peer.view().roster, peer.access().revocations.list());
+        let roster = peer.view().roster;
+        let mut list = peer.access().revocations.list();
         let named: Vec<&Member> = roster.iter().filter(|member| member.name == self.peer).collect();
         self.check(&roster, list.has_name(&self.peer))?;
         if self.undo {

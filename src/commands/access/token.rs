@@ -137,7 +137,8 @@ impl PeerCommand for TokenCommand {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<TokensView, CommandError> {
-        let (tokens, at) = (&peer.access().tokens, peer.wall_text());
+        let tokens = &peer.access().tokens;
+        let at = peer.wall_text();
         let author = peer.author_name(peer.caller());
         let now = peer.wall_ms() / 1000;
         let (name, token) = match self.action {

@@ -45,7 +45,8 @@ impl PeerCommand for ForgetPeer {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
-        let (name, view) = (&self.peer, peer.view());
+        let name = &self.peer;
+        let view = peer.view();
         let named: Vec<&Member> = view
             .roster
             .iter()
@@ -88,7 +89,8 @@ async fn dismiss_incident(peer: &PeerHandle, name: &str) -> Result<bool, Command
         .incidents()
         .find(|incident| incident.is_open() && incident.rule == AlertRule::PeerGone && incident.subject == subject);
     let Some(open) = open else { return Ok(false) };
-    let (record, dismissal) = (open.record_name(), IncidentDismissal::new(&open).write(Incarnation(0)));
+    let record = open.record_name();
+    let dismissal = IncidentDismissal::new(&open).write(Incarnation(0));
     peer.jobs()
         .publish(&record, dismissal)
         .await

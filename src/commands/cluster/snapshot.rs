@@ -221,7 +221,8 @@ impl RestoreSnapshot {
     /// Restores the tokens if `--tokens` is set, and returns their names.
     /// Restores nothing if a peer listed in the snapshot is still alive, because the cluster has then lost no tokens.
     async fn restore_tokens(&self, peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<BTreeSet<String>, CommandError> {
-        let (view, mut names) = (peer.view(), BTreeSet::new());
+        let view = peer.view();
+        let mut names = BTreeSet::new();
         if self.tokens && !snapshot.origin().peers.iter().any(|id| view.is_live(id)) {
             let stored = peer.access().tokens.change(|table| {
                 names = table.restore(snapshot.tokens())?;
@@ -332,7 +333,8 @@ pub struct RestoreView {
 impl RestoreView {
     /// Returns two lists: a line for each job that mirroring changed, and warnings about skipped jobs and replaced passwords.
     pub(crate) fn mirror_lines(&self) -> (Vec<String>, BTreeSet<String>) {
-        let (mut changes, mut remarks) = (Vec::new(), BTreeSet::new());
+        let mut changes = Vec::new();
+        let mut remarks = BTreeSet::new();
         for (name, outcome) in &self.records {
             let obstacle = match outcome {
                 RestoreOutcome::Kept => "the standby cluster is running or using this job",

@@ -45,7 +45,8 @@ fn status_jobs_and_alerts_agree() {
         (json!({"holds": ["conflict", "stop"]}), "stopped", "stays stopped", vec![]),
     ] {
         let scene = Fixture::new(&facts);
-        let (job, report) = (scene.job(), scene.report());
+        let job = scene.job();
+        let report = scene.report();
         let line = JobLine::new(&job, scene.judge(&job), NOW_MS);
         let asked = scene.job().with_report(&report);
         let status = StatusView::new(&asked, scene.judge(&asked), report, PlacementReport::default(), NOW_MS);

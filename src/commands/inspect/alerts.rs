@@ -100,10 +100,8 @@ impl PeerCommand for Alerts {
         match self.action {
             Some(Action::Set(Assignments { subject, settings })) => {
                 if !(1..=SETTINGS_BYTES_MAX).contains(&settings.join(" ").len()) {
-                    let (found, expected) = (
-                        format!("{} settings", settings.len()),
-                        format!("1 to {SETTINGS_BYTES_MAX} characters in total"),
-                    );
+                    let found = format!("{} settings", settings.len());
+                    let expected = format!("1 to {SETTINGS_BYTES_MAX} characters in total");
                     return Err(invalid_argument(
                         "settings",
                         &found,
@@ -278,7 +276,8 @@ async fn open_test(peer: &PeerHandle) -> Result<(), CommandError> {
             "add a [receiver.NAME] section to cluster.toml, and restart the peer",
         )));
     }
-    let (subject, rule) = (AlertSubject::Cluster, AlertRule::Test);
+    let subject = AlertSubject::Cluster;
+    let rule = AlertRule::Test;
     let last = peer.jobs().view().incidents().find(|incident| incident.rule == rule);
     let summary = rule.describe(&subject, 0, None);
     let incident = Incident::open(subject, rule, summary, last.as_ref(), peer.wall_ms());
@@ -313,7 +312,8 @@ struct ReceiverView {
 
 impl AlertsView {
     fn new(peer: &PeerHandle, is_shown: impl Fn(&AlertSubject) -> bool) -> Self {
-        let (table, now_ms) = (peer.jobs().view(), peer.wall_ms());
+        let table = peer.jobs().view();
+        let now_ms = peer.wall_ms();
         let policy = table.alert_policy();
         let shown = table
             .incidents()
@@ -369,7 +369,8 @@ impl AnswerText for AlertsView {
                 (true, true) => "muted",
                 (false, _) => "resolved",
             };
-            let (at, now) = (rfc3339(incident.version()), rfc3339(self.now_ms));
+            let at = rfc3339(incident.version());
+            let now = rfc3339(self.now_ms);
             let when = if incident.is_open() {
                 format!("since {}", since(&at, &now))
             } else {

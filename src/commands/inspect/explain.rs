@@ -64,10 +64,8 @@ impl ExplainView {
 
 fn no_such_code(code: &str) -> CommandError {
     let shown: String = code.chars().take(40).collect();
-    let (first, last) = (
-        PAGES.first().map_or("", |page| page.0),
-        PAGES.last().map_or("", |page| page.0),
-    );
+    let first = PAGES.first().map_or("", |page| page.0);
+    let last = PAGES.last().map_or("", |page| page.0);
     CommandError::usage(
         &format!("code `{shown}`"),
         "no such code in this version",

@@ -126,7 +126,8 @@ fn starting(view: &StatusView, now: &str) -> (String, String) {
 
 fn copying(view: &StatusView) -> (String, String) {
     let copy = &view.copy;
-    let (done, tables) = (copy.tables_done.unwrap_or(0), copy.tables.unwrap_or(0));
+    let done = copy.tables_done.unwrap_or(0);
+    let tables = copy.tables.unwrap_or(0);
     let of = copy
         .rows_estimate
         .map(|n| format!(" of about {}", count(n)))
@@ -202,7 +203,8 @@ fn blocker(view: &StatusView) -> Option<(String, String)> {
 
 /// Returns what the target is busy with, and whether an operator must act.
 fn busy(work: &Activity, wait: Option<&LockWait>) -> (String, String) {
-    let (what, time) = (&work.what, span(work.for_ms));
+    let what = &work.what;
+    let time = span(work.for_ms);
     if work.is_statement {
         let why = format!("{what} has been running on the target for {time}");
         return (

@@ -33,7 +33,8 @@ impl PeerCommand for Jobs {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {
-        let (table, view) = (peer.jobs().view(), peer.view());
+        let table = peer.jobs().view();
+        let view = peer.view();
         let living = table
             .records()
             .filter(|record| record.is_alive() && peer.caller().covers(&record.name));

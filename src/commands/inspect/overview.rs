@@ -122,7 +122,8 @@ pub struct OverviewView {
 
 impl OverviewView {
     async fn new(peer: &PeerHandle) -> Result<Self, CommandError> {
-        let (table, view) = (peer.jobs().view(), peer.view());
+        let table = peer.jobs().view();
+        let view = peer.view();
         let context = peer.health_context();
         let (muted, alerts) = muted_and_firing(table.incidents(), &table.alert_policy(), peer);
         let mut jobs = Vec::new();
@@ -290,7 +291,8 @@ impl From<StatusView> for JobDetail {
 
 impl AnswerText for OverviewView {
     fn text(&self, width: u16) -> String {
-        let (all, unhealthy) = (self.jobs.len(), self.jobs.iter().filter(|job| job.needs_operator()).count());
+        let all = self.jobs.len();
+        let unhealthy = self.jobs.iter().filter(|job| job.needs_operator()).count();
         let mut text = format!("Jobs that need attention: {unhealthy} of {all}.\n");
         for member in self.peers.members.iter().filter(|member| member.state == MemberStatus::Dead) {
             let _ = writeln!(text, "Peer {} does not answer.", member.name);
@@ -309,7 +311,8 @@ impl AnswerText for OverviewView {
         if others > 0 {
             let _ = writeln!(text, "\n`peer jobs` lists the other {others}.");
         }
-        let (open, muted) = (self.alerts.len() + self.muted_alerts, self.muted_alerts);
+        let open = self.alerts.len() + self.muted_alerts;
+        let muted = self.muted_alerts;
         if open > 0 {
             let _ = writeln!(
                 text,

@@ -58,7 +58,8 @@ pub struct JobFileView {
 
 impl AnswerText for JobFileView {
     fn text(&self, _: u16) -> String {
-        let (version, text) = (self.version, &self.text);
+        let version = self.version;
+        let text = &self.text;
         format!("# Version {version}. To change it: peer submit FILE --update --expect-version {version}\n{text}")
     }
 }

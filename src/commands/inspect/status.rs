@@ -85,7 +85,8 @@ impl PeerCommand for Status {
         // peer ran long ago.
         let of_source = of_source.unwrap_or_default();
         (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
-        let (seen, context) = (seen.with_report(&report), peer.health_context());
+        let seen = seen.with_report(&report);
+        let context = peer.health_context();
         let health = peer.timelines().job_health(&seen, &context);
         Ok(StatusView::new(&seen, health, report, placement, context.wall_ms()))
     }
@@ -277,7 +278,8 @@ impl StatusView {
         (view.solved_errors, view.errors) = (solved, present);
         if let Some(placed) = seen.placed() {
             let claim = seen.claim;
-            let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
+            let owner = claim.map(|claim| &claim.owner);
+            let source = claim.and_then(|claim| claim.source.as_ref());
             view.placement = placement_rows(&placed);
             view.placement_summary = placement_summary(&placed, seen.roster, owner, source);
         }

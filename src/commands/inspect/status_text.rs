@@ -269,14 +269,12 @@ fn lag(view: &StatusView) -> String {
 
 /// Describes the prepared XA transactions. The target cannot apply them until the source commits or rolls them back.
 fn format_prepared(prepared: &PreparedStatus) -> String {
-    let (age, noun) = (
-        duration_ms(prepared.age_ms),
-        if prepared.transactions == 1 {
-            "transaction is waiting"
-        } else {
-            "transactions are waiting"
-        },
-    );
+    let age = duration_ms(prepared.age_ms);
+    let noun = if prepared.transactions == 1 {
+        "transaction is waiting"
+    } else {
+        "transactions are waiting"
+    };
     format!(
         "{} XA {noun} for XA COMMIT or XA ROLLBACK, the oldest for {age}: {} ({})",
         prepared.transactions, prepared.xid, prepared.gtid
@@ -318,7 +316,8 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
         .unwrap_or_default();
     write_field(line, "copy", &format!("{done} of {tables} tables, {rows}{of} rows{eta}"));
     if let Some(held) = &view.held {
-        let (lag, most) = (duration_ms(held.lag_ms), duration_ms(held.lag_max_ms));
+        let lag = duration_ms(held.lag_ms);
+        let most = duration_ms(held.lag_max_ms);
         let text = format!("held: lag {lag}; continues when the lag is at most {most}");
         write_wrapped(line, "", &text, width);
     }
@@ -628,7 +627,9 @@ mod tests {
             commits: Some(recent),
             ..SinkStatus::default()
         });
-        let (span, commits, largest) = (duration_ms(60_000), count(1240), count(4000));
+        let span = duration_ms(60_000);
+        let commits = count(1240);
+        let largest = count(4000);
         assert_eq!(
             text,
             format!(

@@ -150,7 +150,8 @@ fn require_reverse_job(peer: &PeerHandle, record: &JobRecord) -> Result<(), Comm
     /// Maximum lag of the reverse job at which a repair is allowed. Within this lag, a change made on the target reaches the
     /// source before the comparison has finished rechecking the row, so it is not mistaken for a difference.
     const LAG_MS_MAX: u64 = 1_000;
-    let (table, view) = (peer.jobs().view(), peer.view());
+    let table = peer.jobs().view();
+    let view = peer.view();
     let Some(spec) = view.summary(record).spec.filter(|spec| spec.has_loop_guard()) else {
         return Ok(());
     };

@@ -74,7 +74,8 @@ impl PeerCommand for Check {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<CheckView, CommandError> {
-        let (notes, spec) = (self.file.notes(), self.file.parse().await?);
+        let notes = self.file.notes();
+        let spec = self.file.parse().await?;
         let known = live_job(peer, &spec.name).ok();
         let mut checks = check_job(peer, &spec, known.is_some()).await;
         // If the job will resume from its previous progress, its tables are expected to exist on the target. The check must not
@@ -133,7 +134,8 @@ impl AnswerText for CheckView {
         let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);
         let following = self.checks.iter().filter(|check| self.is_consequence(check));
         let following: Vec<String> = following.map(|check| check.finding.id.to_string()).collect();
-        let (warns, fine) = (of(Severity::Warn).count(), of(Severity::Ok).count());
+        let warns = of(Severity::Warn).count();
+        let fine = of(Severity::Ok).count();
         let fails = of(Severity::Fail).count() - following.len();
         let verdict = if self.ok { "can run" } else { "cannot run yet" };
         let mut text = format!("{} {verdict}: {fails} FAIL, {warns} warn, {fine} ok\n", self.name);

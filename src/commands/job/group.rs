@@ -219,7 +219,8 @@ fn with_primary(group: DatabaseGroup, member: &str) -> Result<DatabaseGroup, Com
         .find(|known| known.0 == member || Some(known.1) == address.as_ref())
     else {
         let names = group.members.keys().cloned().collect::<Vec<_>>().join(", ");
-        let (found, expected) = (format!("no member `{member:.80}`"), format!("one of {names}"));
+        let found = format!("no member `{member:.80}`");
+        let expected = format!("one of {names}");
         return Err(CommandError::invalid(Fault::new(
             ErrorCode::InvalidGroupChange,
             format!("group {}", group.name),
@@ -257,7 +258,10 @@ async fn check_new_primary(
     old: &DatabaseGroup,
     new: &DatabaseGroup,
 ) -> Result<(), Fault> {
-    let (object, job, from, to) = (format!("group {}", old.name), &spec.name, &old.primary, &new.primary);
+    let object = format!("group {}", old.name);
+    let job = &spec.name;
+    let from = &old.primary;
+    let to = &new.primary;
     let (Some(old_address), Some(new_address)) = (old.primary_address(), new.primary_address()) else {
         return Err(Fault::new(
             ErrorCode::InvalidGroupChange,

@@ -87,7 +87,8 @@ impl PeerCommand for Plan {
 
     async fn run(self, peer: &PeerHandle) -> Result<PlanView, CommandError> {
         let spec = self.file.parse().await?;
-        let (table, view) = (peer.jobs().view(), peer.view());
+        let table = peer.jobs().view();
+        let view = peer.view();
         let old = table.get(&spec.name).filter(|record| record.is_alive());
         let old = old.map(AsRef::as_ref);
         let mut plan = plan_view(&spec, old, &view, table.root_hash(), peer.name());
@@ -211,7 +212,8 @@ fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: 
     let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
     let faults = refusals(&spec.name.0, &found);
     let claim = seen.as_ref().and_then(|seen| seen.claim);
-    let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
+    let owner = claim.map(|claim| &claim.owner);
+    let source = claim.and_then(|claim| claim.source.as_ref());
     let placed = JobRankings::new(spec, &view.roster, owner, source);
     PlanView {
         name: spec.name.0.clone(),
@@ -294,7 +296,8 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
 /// Repeats the database checks that an update affects. Returns their warnings, or refuses the update if a check fails.
 /// Skips the checks if the update is already refused for another reason.
 pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
-    let (json, view) = (json_of(spec), peer.view());
+    let json = json_of(spec);
+    let view = peer.view();
     if !update_faults(old, &json, &view).is_empty() {
         return Ok(Vec::new());
     }
@@ -333,7 +336,8 @@ pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fa
 }
 
 fn update_of(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
-    let (entry, new) = (old.newest_spec().map(|(_, entry)| entry), with_resyncs(new.clone(), old));
+    let entry = old.newest_spec().map(|(_, entry)| entry);
+    let new = with_resyncs(new.clone(), old);
     entry.map_or_else(Vec::new, |entry| differences(&entry.spec, &new, standing))
 }
 
@@ -360,7 +364,8 @@ impl AnswerText for PlanView {
             write_field(&mut text, "", &format!("and {more} more"));
         }
         let digest: String = self.table.digest.chars().take(DIGEST_DIGITS).collect();
-        let (agree, peers) = (self.table.agree, self.table.peers);
+        let agree = self.table.agree;
+        let peers = self.table.peers;
         write_wrapped(
             &mut text,
             "table",

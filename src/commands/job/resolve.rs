@@ -86,10 +86,8 @@ impl PeerCommand for ResolveConflict {
             .iter()
             .any(|conflict| conflict.gtid == gtid.to_string() && conflict.kind == ConflictKind::Concurrent.as_str())
         {
-            let (found, fix) = (
-                "both sites changed the row, and each of the two jobs resolves the conflict only on its own target",
-                "set matching policies for both jobs (docs/guides/two-way.md)",
-            );
+            let found = "both sites changed the row, and each of the two jobs resolves the conflict only on its own target";
+            let fix = "set matching policies for both jobs (docs/guides/two-way.md)";
             return Err(CommandError::exists(Fault::new(
                 ErrorCode::RowConflict,
                 format!("job {}", self.job),

@@ -105,7 +105,8 @@ mod tests {
     }
 
     fn merged(one: &RevocationList, other: &RevocationList) -> RevocationList {
-        let (mut left, mut right) = (one.clone(), other.clone());
+        let mut left = one.clone();
+        let mut right = other.clone();
         left.merge(other.clone());
         right.merge(one.clone());
         assert_eq!(left, right, "the order of a merge does not matter");

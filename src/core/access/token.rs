@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn name_is_reusable_one_day_after_expiry() {
-        let (mut here, mut away) = (TokenTable::default(), TokenTable::default());
+        let mut here = TokenTable::default();
+        let mut away = TokenTable::default();
         for (name, token) in [("deploy-1", "peer_1"), ("deploy-2", "peer_2")] {
             here.add(name, token, new(Role::Viewer), "anna", "t").expect("is new");
         }
@@ -287,7 +288,8 @@ mod tests {
     fn table_of(steps: &[(u8, bool)]) -> TokenTable {
         let mut table = TokenTable::default();
         for (at, (name, is_removal)) in steps.iter().enumerate() {
-            let (name, text) = (format!("n{}", name % 3), at.to_string());
+            let name = format!("n{}", name % 3);
+            let text = at.to_string();
             // A step that is refused changes nothing.
             let _ = if *is_removal {
                 table.remove(&name, "a", &text)

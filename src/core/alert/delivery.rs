@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn sends_firing_reminder_and_resolution() {
-        let (open, over) = (lag(1), lag(1).resolved(5));
+        let open = lag(1);
+        let over = lag(1).resolved(5);
         assert_eq!(due(&open, None, 0, 1), Some(Firing));
         assert_eq!(due(&open, Some(&open), 0, 109), None);
         assert_eq!(due(&open, Some(&open), 0, 110), Some(Reminder));
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn muted_alert_still_sends_its_resolution() {
-        let (open, over) = (lag(1), lag(1).resolved(5));
+        let open = lag(1);
+        let over = lag(1).resolved(5);
         assert_eq!([49, 50].map(|now_ms| due(&open, None, 50, now_ms)), [None, Some(Firing)]);
         assert_eq!(due(&over, None, 50, 60), None);
         assert_eq!(due(&over, Some(&open), 50, 20), Some(Resolved));
@@ -182,7 +184,8 @@ mod tests {
     #[test]
     fn receiver_gets_only_its_jobs_and_rules() {
         let matches = |(jobs, rule): (&str, &str)| {
-            let (jobs, rules) = (JobPattern::parse(jobs).unwrap(), vec![rule.to_owned()]);
+            let jobs = JobPattern::parse(jobs).unwrap();
+            let rules = vec![rule.to_owned()];
             AlertFilter {
                 jobs,
                 rules,

@@ -132,7 +132,8 @@ mod tests {
     /// Returns the seconds at which the incident opens or resolves. The wall clock is frozen, which must not affect the result.
     fn changes(threshold_ms: Option<u64>, mut known: Vec<Incident>, steps: &[(u64, Option<AlertReading>)]) -> Vec<u64> {
         let policy = policy(&[("orders", Threshold(AlertRule::Lag, threshold_ms))]);
-        let (mut evaluator, mut seconds) = (AlertEvaluator::default(), Vec::new());
+        let mut evaluator = AlertEvaluator::default();
+        let mut seconds = Vec::new();
         for (second, reading) in steps {
             let readings = AlertReadings::from_iter(reading.clone().map(|reading| ((orders(), AlertRule::Lag), reading)));
             for next in evaluator.evaluate(&readings, &known, &policy, Duration::from_secs(*second), 1) {
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn crash_looping_job_counts_as_stalled() {
-        let (mut evaluator, policy) = (AlertEvaluator::default(), policy(&[]));
+        let mut evaluator = AlertEvaluator::default();
+        let policy = policy(&[]);
         let opened = (0..600).find(|second| {
             let stalled = (second % 30 < 10).then(|| ((orders(), AlertRule::Stalled), Present(None)));
             !evaluator

@@ -64,7 +64,8 @@ impl ClusterHealth {
         let own = self.clock_offsets_ms.get(peer)?;
         let mut all: Vec<i128> = self.clock_offsets_ms.values().copied().collect();
         all.sort_unstable();
-        let (lower, upper) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+        let lower = all[(all.len() - 1) / 2];
+        let upper = all[all.len() / 2];
         u64::try_from(own.abs_diff(lower).max(own.abs_diff(upper))).ok()
     }
 

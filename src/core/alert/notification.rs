@@ -18,7 +18,8 @@ pub(crate) struct AlertNotification(BTreeMap<&'static str, String>);
 impl AlertNotification {
     /// `since` is when the incident was opened, as RFC 3339 text.
     pub(crate) fn new(cluster: &str, incident: &Incident, event: AlertEvent, since: &str) -> Self {
-        let (subject, rule) = (incident.subject.to_string(), incident.rule.as_str());
+        let subject = incident.subject.to_string();
+        let rule = incident.rule.as_str();
         let is_resolved = event == AlertEvent::Resolved;
         let (event, action) = match event {
             AlertEvent::Firing => ("firing", "trigger"),

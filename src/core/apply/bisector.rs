@@ -53,7 +53,9 @@ mod tests {
 
     /// Returns the number of attempts, and asserts that each change is done once and in order.
     fn attempts(changes: usize, is_conflict: impl Fn(usize) -> bool) -> usize {
-        let (mut stride, mut done, mut attempts) = (Bisector::over(0..changes), Vec::new(), 0);
+        let mut stride = Bisector::over(0..changes);
+        let mut done = Vec::new();
+        let mut attempts = 0;
         while let Some(batch) = stride.batch() {
             attempts += 1;
             let is_clean = !batch.clone().any(&is_conflict);

@@ -83,7 +83,9 @@ impl CommitSizes {
     /// Returns the commits in the window that ends now; `None` if there were none.
     pub(crate) fn recent(&mut self, now: Duration) -> Option<RecentCommits> {
         self.prune(now);
-        let (mut commits, mut transactions, mut rows) = (0, Tally::default(), Tally::default());
+        let mut commits = 0;
+        let mut transactions = Tally::default();
+        let mut rows = Tally::default();
         for second in &self.0 {
             commits += second.commits;
             transactions.add(second.transactions.total, second.transactions.largest);

@@ -117,10 +117,8 @@ impl Concurrency {
         if elapsed < PERIOD_MIN || (period.commits as usize) < 2 * limit {
             return;
         }
-        let (throughput, commit) = (
-            period.weight as f64 / elapsed.as_secs_f64(),
-            period.commit_time / period.commits,
-        );
+        let throughput = period.weight as f64 / elapsed.as_secs_f64();
+        let commit = period.commit_time / period.commits;
         let was_saturated = period.saturated * 2 > period.commits;
         self.period = None;
         self.usual_commit = commit.min(self.usual_commit.saturating_add(self.usual_commit / 16));
@@ -179,7 +177,8 @@ mod tests {
 
     impl Model {
         fn new(max: usize) -> Self {
-            let (mut concurrency, now) = (Concurrency::default(), Duration::ZERO);
+            let mut concurrency = Concurrency::default();
+            let now = Duration::ZERO;
             concurrency.set_max(max);
             Self { concurrency, now }
         }
@@ -222,7 +221,8 @@ mod tests {
 
     #[test]
     fn only_commit_slowdown_reduces_limit() {
-        let (mut model, slow) = (Model::new(16), Duration::from_millis(400));
+        let mut model = Model::new(16);
+        let slow = Duration::from_millis(400);
         model.run(32, QUICK, 1000);
         model.run(32, slow, 400);
         assert_eq!(model.concurrency.limit(), 1);

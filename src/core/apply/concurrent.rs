@@ -157,7 +157,8 @@ fn compare_column(table: &GroupTable, name: &str, left: &Row, right: &Row) -> Op
         .columns
         .iter()
         .position(|column| is_newest_column(column, name))?;
-    let (mut lefts, mut rights) = (Vec::new(), Vec::new());
+    let mut lefts = Vec::new();
+    let mut rights = Vec::new();
     table.layout.split(&left.0, &mut lefts).ok()?;
     table.layout.split(&right.0, &mut rights).ok()?;
     Some(compare_values(&table.schema.columns[at].kind, lefts[at]?, rights[at]?))

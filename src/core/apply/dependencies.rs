@@ -41,13 +41,15 @@ pub(crate) fn schedule(
     tables: &GroupTables,
     in_flight: &[&WriteSet],
 ) -> Result<(Schedule, WriteSet), RowError> {
-    let (mut schedule, mut own) = (Schedule::default(), WriteSet::default());
+    let mut schedule = Schedule::default();
+    let mut own = WriteSet::default();
     let is_after_barrier = in_flight.iter().any(|other| other.is_barrier);
     for effect in effects {
         let cascades = effect.in_order.iter().any(|change| matches!(change, Change::Cascade(_)));
         let table = tables.get(effect.table);
         let Some(table) = table.filter(|table| !cascades && !own.tables.contains_key(&table.schema.name)) else {
-            let (early, late) = (Vec::new(), effects.to_vec());
+            let early = Vec::new();
+            let late = effects.to_vec();
             own.is_barrier = true;
             return Ok((Schedule { early, late }, own));
         };
@@ -163,7 +165,8 @@ mod tests {
     }
 
     fn delete(id: i32) -> Change {
-        let (table, before) = (SchemaId(0), row(id, 0));
+        let table = SchemaId(0);
+        let before = row(id, 0);
         Change::Delete { table, before }
     }
 
@@ -214,7 +217,8 @@ mod tests {
 
     #[test]
     fn cascade_is_barrier_for_all_tables() {
-        let (table, cascade) = (table_with_key(), in_order(Change::Cascade(Box::new(delete(1)))));
+        let table = table_with_key();
+        let cascade = in_order(Change::Cascade(Box::new(delete(1))));
         let other = TableEffect {
             table: SchemaId(1),
             ..effect(&[], &[], &[7])

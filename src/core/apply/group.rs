@@ -58,7 +58,8 @@ impl GroupTable {
         if self.unique.is_empty() {
             return Ok(false);
         }
-        let (mut old, mut new) = (Vec::new(), Vec::new());
+        let mut old = Vec::new();
+        let mut new = Vec::new();
         self.layout.split(&before.0, &mut old)?;
         self.layout.split(&after.0, &mut new)?;
         Ok(self.unique.iter().any(|at| old[*at] != new[*at]))
@@ -443,7 +444,8 @@ mod tests {
 
     #[test]
     fn loop_guard_allows_duplicate_insert() {
-        let (mut grouper, origin) = (grouper(), Origin::default().through("a-server"));
+        let mut grouper = grouper();
+        let origin = Origin::default().through("a-server");
         for (number, ids) in [(1, &[1][..]), (2, &[2, 1]), (3, &[3]), (4, &[1])] {
             grouper
                 .push(TxnPart {

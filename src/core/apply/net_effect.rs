@@ -195,7 +195,8 @@ impl TableFold {
             Change::Insert { after, .. } => self.insert(self.key(&after)?, after),
             Change::Delete { before, .. } => self.delete(self.key(&before)?, RowState::Whole(before)),
             Change::Update { before, after, .. } => {
-                let (old, new) = (self.key(&before)?, self.key(&after)?);
+                let old = self.key(&before)?;
+                let new = self.key(&after)?;
                 let is_inserted = self.change_of.get(&old).is_some_and(|at| self.changes[*at].before.is_none());
                 let changes_unique_value = self.table.changes_unique_value(&before, &after);
                 if !is_inserted && (old != new || changes_unique_value.map_err(|reason| self.bad_row(reason))?) {

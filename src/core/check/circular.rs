@@ -160,7 +160,8 @@ impl<'a> Search<'a> {
 
     /// Whether any path of jobs leads back to the source, ignoring tables. This cheap check rules out a ring in nearly all cases.
     fn reaches_source(&self) -> bool {
-        let (mut seen, mut next) = (HashSet::from([self.start.clone()]), vec![self.start.clone()]);
+        let mut seen = HashSet::from([self.start.clone()]);
+        let mut next = vec![self.start.clone()];
         while let Some(place) = next.pop() {
             for other in self.from(&place) {
                 let to = address(other.spec.sink.endpoint());
@@ -291,7 +292,8 @@ pub(crate) fn rings_with(
 
 /// Returns the finding for a job's rings: a failure if rows will loop or be lost in a ring, and a warning if they might.
 pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
-    let (job, has_guard) = (&spec.name.0, spec.has_loop_guard());
+    let job = &spec.name.0;
+    let has_guard = spec.has_loop_guard();
     let (renamed, same): (Vec<&Ring>, Vec<&Ring>) = rings.iter().partition(|ring| ring.other_name.is_some());
     let (guarded, open): (Vec<&Ring>, Vec<&Ring>) =
         same.into_iter().partition(|ring| has_guard && ring.guards == ring.jobs.len());
@@ -315,7 +317,8 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     if guarded.is_empty() {
         return Finding::ok(ErrorCode::ReplicationLoop, OBJECT, "no other job replicates the rows back");
     }
-    let (policy, found) = (spec.conflict_policy(), describe_rings(job, &guarded));
+    let policy = spec.conflict_policy();
+    let found = describe_rings(job, &guarded);
     if spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_none())
         && (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause)
     {
@@ -671,7 +674,8 @@ mod tests {
 
     #[test]
     fn ring_requires_loop_guard_on_every_job() {
-        let (there, back) = (guarded("there", "a", "b", ""), guarded("back", "b", "a", ""));
+        let there = guarded("there", "a", "b", "");
+        let back = guarded("back", "b", "a", "");
         let unguarded = job("there", "a", "b", &[("shop.orders", "", "")]);
         assert_eq!(reported(&back, &[there]), None);
         assert!(reported(&back, std::slice::from_ref(&unguarded)).is_some());

@@ -133,10 +133,8 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -
 /// Checks the clock skew of the two databases and the inspecting peers. Each reading is relative to the requesting peer's clock.
 pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Finding> {
     let object = "clocks of databases and peers";
-    let (first, last) = (
-        readings.iter().min_by_key(|(_, reading)| reading.ahead_us)?,
-        readings.iter().max_by_key(|(_, reading)| reading.ahead_us)?,
-    );
+    let first = readings.iter().min_by_key(|(_, reading)| reading.ahead_us)?;
+    let last = readings.iter().max_by_key(|(_, reading)| reading.ahead_us)?;
     let apart = last.1.ahead_us.abs_diff(first.1.ahead_us);
     let doubt = first.1.within_us.saturating_add(last.1.within_us);
     if apart.saturating_sub(doubt) <= SKEW_MAX_US {

@@ -19,7 +19,8 @@ impl GuardContext {
             let newest = record.newest_spec().filter(|_| record.is_alive());
             newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)
         };
-        let (own, mut context) = (resolve(spec.clone()), Self::default());
+        let own = resolve(spec.clone());
+        let mut context = Self::default();
         for record in table.filter(has_guard) {
             let other = record.job_spec().map(&resolve);
             let Some(other) = other.filter(|other| other.sink.meta_schema() == own.sink.meta_schema()) else {

@@ -53,7 +53,8 @@ impl LogSettings {
     }
 
     fn filters(&self, schemas: &[String], marks: Option<&str>) -> Finding {
-        let (code, object) = (ErrorCode::BinlogFilter, "binlog filters of the source");
+        let code = ErrorCode::BinlogFilter;
+        let object = "binlog filters of the source";
         if self.binlog_filter.is_empty() {
             return Finding::ok(code, object, "none");
         }
@@ -77,7 +78,8 @@ impl LogSettings {
     }
 
     fn replication(&self, marks: Option<&str>) -> Finding {
-        let (code, object) = (ErrorCode::UnloggedReplication, "native replication into the source");
+        let code = ErrorCode::UnloggedReplication;
+        let object = "native replication into the source";
         let (found, fix) = match marks {
             _ if self.has_unlogged_replication => (
                 "log_replica_updates = OFF".to_owned(),

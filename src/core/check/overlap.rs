@@ -109,7 +109,8 @@ pub(crate) fn has_same_target(spec: &JobSpec, other: &JobSpec) -> bool {
         SinkSpec::Mysql(_) => None,
         SinkSpec::Kafka(sink) => Some(&sink.records.topic_prefix),
     });
-    let (one, other) = (spec.sink.endpoint(), other.sink.endpoint());
+    let one = spec.sink.endpoint();
+    let other = other.sink.endpoint();
     prefix == other_prefix && one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
 }
 
@@ -201,7 +202,9 @@ fn collisions<'a>(
     for writer in writers {
         by_target.entry(writer.target.to_lowercase()).or_default().push(writer);
     }
-    let (mut certain, mut doubtful, mut reported) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut certain = Vec::new();
+    let mut doubtful = Vec::new();
+    let mut reported = HashSet::new();
     for table in own {
         let Some(writers) = by_target.get(&fold_case(&table.target)) else {
             continue;
@@ -404,7 +407,8 @@ pub(crate) mod tests {
 
     #[test]
     fn targets_are_compared_by_address() {
-        let (one, mut other) = (spec("new"), spec("old"));
+        let one = spec("new");
+        let mut other = spec("old");
         assert!(has_same_target(&one, &other));
         other.sink.endpoint_mut().port += 1;
         assert!(!has_same_target(&one, &other));

@@ -245,7 +245,8 @@ fn minimal(change: Change) -> Change {
             after: None,
         },
         Change::Update { table, before, after } => {
-            let ((old, v_old), (new, v_new)) = (parts(&before), parts(&after));
+            let (old, v_old) = parts(&before);
+            let (new, v_new) = parts(&after);
             let present = u8::from(old != new) | u8::from(v_old != v_new) << 1;
             Change::Partial {
                 table,

@@ -112,7 +112,9 @@ pub(crate) fn split_chunks(table: SchemaId, rows: impl Iterator<Item = Row>) -> 
         rows,
         is_last,
     };
-    let (mut done, mut rest, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut done = Vec::new();
+    let mut rest = Vec::new();
+    let mut bytes = 0;
     for row in rows {
         if bytes >= KEYLESS_PIECE_BYTES {
             done.push(piece(std::mem::take(&mut rest), false));

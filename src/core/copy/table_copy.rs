@@ -202,7 +202,8 @@ impl CopyTable {
         let Some(references) = self.backward_references.as_ref().filter(|references| !references.is_empty()) else {
             return Ok(());
         };
-        let (own, mut values) = (self.require_key(row)?, Vec::new());
+        let own = self.require_key(row)?;
+        let mut values = Vec::new();
         self.layout.split(&row.0, &mut values)?;
         let referenced = |columns: &Vec<usize>| {
             columns
@@ -417,7 +418,8 @@ impl CopyTable {
         after: Row,
         order: &impl BoundaryOrder,
     ) -> Result<Option<Change>, RowError> {
-        let (old, new) = (self.require_key(&before)?, self.require_key(&after)?);
+        let old = self.require_key(&before)?;
+        let new = self.require_key(&after)?;
         let old_place = self.key_state(&old, order);
         if old == new {
             let kept = self.fold_if_open(old_place, old, Some(&after));

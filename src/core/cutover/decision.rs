@@ -143,7 +143,8 @@ impl CutoverServer {
         } else {
             self.row.before.unwrap_or(self.access).is_offline
         };
-        let (mut plan, access) = (Plan::new(self), WriteAccess { mode, is_offline });
+        let mut plan = Plan::new(self);
+        let access = WriteAccess { mode, is_offline };
         let closes = is_committed && terms.holds_writes;
         if !self.row.is_settled {
             plan.save(|row| row.is_committed = Some(is_committed));

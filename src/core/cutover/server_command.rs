@@ -217,7 +217,8 @@ pub struct ServerObject {
 
 impl fmt::Display for ServerObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scope, name) = (one_line(&self.scope), one_line(&self.name));
+        let scope = one_line(&self.scope);
+        let name = one_line(&self.name);
         match self.kind {
             ObjectKind::User => write!(f, "account {name}@{scope}"),
             kind => write!(f, "{kind} {scope}.{name}"),

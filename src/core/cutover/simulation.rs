@@ -93,7 +93,8 @@ fn executed(count: u64) -> TransactionSet {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (uses_offline_mode, no_failback) = (seed.is_multiple_of(2), seed.is_multiple_of(3));
+        let uses_offline_mode = seed.is_multiple_of(2);
+        let no_failback = seed.is_multiple_of(3);
         let closed = WriteAccess {
             mode: WriteMode::ReadOnly,
             is_offline: uses_offline_mode,
@@ -156,10 +157,8 @@ impl World {
     /// Applications try the source, and then the target.
     fn write(&mut self) {
         let uses_definer = self.terms.uses_offline_mode;
-        let (on_source, on_target) = (
-            self.source.accepts_write(uses_definer),
-            self.target.accepts_write(uses_definer),
-        );
+        let on_source = self.source.accepts_write(uses_definer);
+        let on_target = self.target.accepts_write(uses_definer);
         assert!(!(on_source && on_target), "both servers take writes (seed {})", self.seed);
         assert!(
             !on_target || self.applied == self.written,
@@ -170,7 +169,8 @@ impl World {
     }
 
     fn order(&mut self, switch: usize, step: &CutoverStep) -> StepOutcome {
-        let (source, is_of_target) = (self.source.under(switch), *step == CutoverStep::Open);
+        let source = self.source.under(switch);
+        let is_of_target = *step == CutoverStep::Open;
         let changes = match step {
             CutoverStep::Hold => source.block_writes(&self.terms),
             CutoverStep::Commit(drained) => source.decide(&self.terms, *drained == executed(self.written)),
@@ -252,7 +252,8 @@ impl World {
         let at = self.draw(4) as usize;
         let switch = at / 2;
         if self.published(switch).is_none() && (switch == 0 || self.fault(10)) {
-            let (initiator, options) = (NodeId(switch.to_string()), self.options.clone());
+            let initiator = NodeId(switch.to_string());
+            let options = self.options.clone();
             self.publish(&Cutover {
                 number: 1,
                 initiator,

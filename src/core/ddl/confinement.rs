@@ -51,14 +51,16 @@ pub(crate) fn confined(
 /// Returns the statement without comments, and its tokens. Names with unknown characters are quoted, because the server might
 /// treat some of those characters as spaces.
 fn without_comments(text: &[u8], reading: ParseMode, version: u32) -> Option<(Vec<u8>, Vec<SqlToken>)> {
-    let (collation, escapes) = (reading.client_collation, reading.escapes());
+    let collation = reading.client_collation;
+    let escapes = reading.escapes();
     let read = characters(text, collation).filter(|_| is_unambiguous(text, collation))?;
-    let (offsets, mut plain, mut expected, mut end) = (byte_offsets(text, collation, &read), Vec::new(), Vec::new(), 0);
+    let offsets = byte_offsets(text, collation, &read);
+    let mut plain = Vec::new();
+    let mut expected = Vec::new();
+    let mut end = 0;
     for (token, span) in spanned(&executed_by(&read, escapes, version), escapes) {
-        let (gap, own) = (
-            &text[offsets[end]..offsets[span.start]],
-            &text[offsets[span.start]..offsets[span.end]],
-        );
+        let gap = &text[offsets[end]..offsets[span.start]];
+        let own = &text[offsets[span.start]..offsets[span.end]];
         plain.extend_from_slice(if gap.trim_ascii().is_empty() { gap } else { b" " });
         match token {
             SqlToken::Word(word) if word.contains(FOREIGN) => {
@@ -79,7 +81,8 @@ fn without_comments(text: &[u8], reading: ParseMode, version: u32) -> Option<(Ve
 /// checked.
 fn begins_query(tokens: &[SqlToken], at: usize) -> bool {
     let SqlToken::Word(word) = &tokens[at] else { return false };
-    let (word, next) = (word.to_lowercase(), tokens.get(at + 1));
+    let word = word.to_lowercase();
+    let next = tokens.get(at + 1);
     // The server ends a number such as `1.0` at the first letter, so a keyword can follow it without a space.
     let is_glued = word.starts_with(|first: char| first.is_ascii_digit());
     match QUERY_WORDS
@@ -114,7 +117,9 @@ mod tests {
 
     #[test]
     fn ambiguous_encoding_cannot_hide_sql() {
-        let (gbk, sjis, latin1) = (28, 13, 8);
+        let gbk = 28;
+        let sjis = 13;
+        let latin1 = 8;
         assert!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe'", gbk).is_some());
         assert_eq!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe\\''", gbk), None);
         assert_eq!(named_in(b"DROP TABLE t /*\x81*/, hr.salary /**/", gbk), None);

@@ -290,7 +290,9 @@ mod tests {
     const COLUMNS: &str = "id INT PRIMARY KEY, a INT, b VARCHAR(20) CHARSET latin1, c VARCHAR(20), UNIQUE KEY (c)";
 
     fn doubt_after(clauses: &str, prepare: impl FnOnce(&mut GhostTable)) -> Option<String> {
-        let (name, session, collation) = (TableName::new("shop", "t"), DdlSession::default(), "utf8mb4_0900_ai_ci");
+        let name = TableName::new("shop", "t");
+        let session = DdlSession::default();
+        let collation = "utf8mb4_0900_ai_ci";
         let create = format!("CREATE TABLE t ({COLUMNS})");
         let before = interpreter::created(&name, create.as_bytes(), &session, collation).unwrap();
         let after = interpreter::altered(&before, format!("ALTER TABLE t {clauses}").as_bytes(), &session, collation).unwrap();

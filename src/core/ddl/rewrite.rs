@@ -160,7 +160,8 @@ pub fn self_contained(text: &[u8], reading: ParseMode, collation: Option<&str>) 
         }
     }
     for part in &parts {
-        let (first, last) = (part[0], part[part.len() - 1]);
+        let first = part[0];
+        let last = part[part.len() - 1];
         let default = part
             .iter()
             .find(|at| read.word(first, "convert") && read.word(**at, "default"));
@@ -228,7 +229,8 @@ pub fn without_ignored_keys(text: &[u8], reading: ParseMode, ignored: IgnoredKey
 /// Redefines the generated columns named in `columns` as ordinary columns. Returns `None` if the statement defines none of them.
 pub fn with_plain_columns(text: &[u8], reading: ParseMode, columns: &[String]) -> Option<Vec<u8>> {
     let read = Tokenized::new(text, reading)?;
-    let (mut edits, mut starts) = (Vec::new(), vec![read.body_at()?]);
+    let mut edits = Vec::new();
+    let mut starts = vec![read.body_at()?];
     for at in starts[0]..read.tokens.len() {
         match &read.tokens[at].0 {
             SqlToken::Other('(') => starts.push(at + 1),
@@ -425,7 +427,8 @@ impl<'a> Tokenized<'a> {
             Some((self.span(at, last), name, role))
         };
         let mut tables = vec![table(self.name_at()?, default_schema, NameRole::Subject)?];
-        let (body, mut own_schema) = (self.body_at()?, tables[0].1.schema.clone());
+        let body = self.body_at()?;
+        let mut own_schema = tables[0].1.schema.clone();
         let is_rename = |at: &usize| self.word(*at, "rename") && !self.is_any(at + 1, &["column", "index", "key"]);
         if let Some(at) = self.top_level_parts().iter().map(|part| part[0]).rfind(is_rename) {
             let name = at + 1 + usize::from(self.is_any(at + 1, &["to", "as"]) || self.is_sign(at + 1, '='));
@@ -498,10 +501,8 @@ mod tests {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        let (columns, keys) = (
-            "CREATE TABLE c (a INT , b DECIMAL(5) , ",
-            &text[text.find("CONSTRAINT").unwrap()..],
-        );
+        let columns = "CREATE TABLE c (a INT , b DECIMAL(5) , ";
+        let keys = &text[text.find("CONSTRAINT").unwrap()..];
         assert_eq!(without(IgnoredKeys::Inline), format!("{columns}{keys}"));
         assert_eq!(without(IgnoredKeys::All), format!("{columns}KEY f (a) , KEY (b) )"));
     }

@@ -89,7 +89,8 @@ impl RowStatement {
             has_from: true,
             is_in_list: is_table_next,
         };
-        let (mut outer, mut at) = (Vec::new(), 0);
+        let mut outer = Vec::new();
+        let mut at = 0;
         while let Some(token) = tokens.get(at) {
             let previous = tokens[..at].last();
             let is_qualified = previous == Some(&SqlToken::Other('.'));

@@ -254,7 +254,8 @@ impl<'a> Cursor<'a> {
     fn create(&mut self) -> Option<DdlStatement> {
         if self.skip("table") {
             let is_optional = self.skip_if();
-            let (table, body) = (self.table()?, self.table_body()?);
+            let table = self.table()?;
+            let body = self.table_body()?;
             return Some(DdlStatement::CreateTable {
                 table,
                 body,
@@ -369,7 +370,9 @@ impl<'a> Cursor<'a> {
         let table = self.table()?;
         let clauses = clauses(self.tokens);
         let mut is_alone = clauses.len() == 1;
-        let (mut rows, mut renamed, mut drops_column) = (RowEffect::Derived, None, false);
+        let mut rows = RowEffect::Derived;
+        let mut renamed = None;
+        let mut drops_column = false;
         for clause in clauses {
             let mut clause = Cursor {
                 tokens: clause,

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn leader_that_renews_at_the_last_moment_is_not_evicted() {
-        let (mut queue, mut watch) = (ElectionQueue::default(), LeaseTracker::default());
+        let mut queue = ElectionQueue::default();
+        let mut watch = LeaseTracker::default();
         queue.apply(&renew("old", vec![]));
         assert_eq!(watch.expired(&queue, Duration::from_secs(5)), []);
         let eviction = renew("new", watch.expired(&queue, Duration::from_secs(6)));

@@ -12,7 +12,10 @@ pub(crate) type DateTimeParts = (u16, u8, u8, u8, u8, u8, u32);
 pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeParts> {
     let (date, time) = text.split_once(' ').map_or((text, None), |(date, time)| (date, Some(time)));
     let [year, month, day] = parts(date, '-', [4, 2, 2])?;
-    let (mut hours, mut minutes, mut seconds, mut micros) = (0, 0, 0, 0);
+    let mut hours = 0;
+    let mut minutes = 0;
+    let mut seconds = 0;
+    let mut micros = 0;
     if let Some(time) = time {
         let (clock, fraction) = time
             .split_once('.')

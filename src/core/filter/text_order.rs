@@ -129,7 +129,8 @@ fn parts(pattern: &[u8]) -> Vec<Part> {
 
 /// Matches text against a `LIKE` pattern. Backtracks only to the last `%`, so it is linear in practice and quadratic at worst.
 fn matches(parts: &[Part], text: &[u8], fold: &impl Fn(u8) -> u8) -> bool {
-    let (mut part_at, mut text_at) = (0, 0);
+    let mut part_at = 0;
+    let mut text_at = 0;
     let mut retry: Option<(usize, usize)> = None;
     while text_at < text.len() {
         let is_fit = match parts.get(part_at) {

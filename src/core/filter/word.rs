@@ -59,10 +59,8 @@ impl Parser {
             })
         };
         let next = self.tokens.get(self.at).map(|(_, token)| token);
-        let (is_call, is_before_text) = (
-            next == Some(&FilterToken::Symbol("(")),
-            matches!(next, Some(FilterToken::Text(_))),
-        );
+        let is_call = next == Some(&FilterToken::Symbol("("));
+        let is_before_text = matches!(next, Some(FilterToken::Text(_)));
         let synonym = SYNONYMS.iter().find(|(other, _)| *other == upper);
         let name = synonym.map_or(upper.as_str(), |(_, name)| name);
         match upper.as_str() {

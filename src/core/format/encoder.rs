@@ -157,7 +157,8 @@ impl Encoder {
         source: &RecordSource<'_>,
         out: &mut Vec<Record>,
     ) -> Result<(), FormatError> {
-        let (table, source) = (table_of(&self.tables, table)?, &source.for_copy());
+        let table = table_of(&self.tables, table)?;
+        let source = &source.for_copy();
         if place.is_first_of_table {
             self.output.control(ControlEvent::FirstChunk(table), source, out)?;
         }

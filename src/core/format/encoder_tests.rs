@@ -146,7 +146,8 @@ fn maxwell_keeps_optional_field_order() {
 fn maxwell_bootstrap_markers_are_optional() {
     let framed = json!(["bootstrap-start", "bootstrap-insert", "bootstrap-complete"]);
     for (bootstrap, expected) in [(true, framed), (false, json!(["insert"]))] {
-        let (mut spec, mut out) = (spec(RecordFormat::MaxwellJson), Vec::new());
+        let mut spec = spec(RecordFormat::MaxwellJson);
+        let mut out = Vec::new();
         spec.maxwell.bootstrap = bootstrap;
         let place = ChunkPosition {
             is_first_of_table: true,
@@ -164,7 +165,8 @@ fn maxwell_bootstrap_markers_are_optional() {
 fn canal_and_maxwell_write_each_statement_at_most_once() {
     let table = table();
     let of = |format| {
-        let (mut spec, mut out) = (spec(format), Vec::new());
+        let mut spec = spec(format);
+        let mut out = Vec::new();
         spec.maxwell.schema_changes = true;
         for kind in [DdlKind::AlterTable, DdlKind::Truncate] {
             let event = SchemaEvent {
@@ -244,7 +246,8 @@ fn oversized_row_follows_policy() {
 
 #[test]
 fn key_is_never_truncated() {
-    let (mut spec, long) = (RecordSpec::new("p"), "x".repeat(2000));
+    let mut spec = RecordSpec::new("p");
+    let long = "x".repeat(2000);
     spec.oversized = Oversized::Truncate;
     spec.key_columns.insert("s.t".into(), vec!["c1".into()]);
     let found = transaction(&mut encoder(&spec), &[update((1, &long), (2, &long))]);
@@ -294,7 +297,8 @@ fn accidental_topic_collision_is_rejected() {
 
 #[test]
 fn unsupported_columns_are_rejected_up_front() {
-    let (mut spec, mut odd) = (RecordSpec::new("p"), table());
+    let mut spec = RecordSpec::new("p");
+    let mut odd = table();
     (spec.debezium.time, spec.debezium.names) = (TimeMode::Connect, NameAdjustment::Avro);
     assert!(refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0)]).contains("outside the range of 0 to 24 hours"));
     (odd.columns[0].name, odd.columns[1].name) = ("a-b".into(), "a b".into());
@@ -307,7 +311,8 @@ fn unsupported_columns_are_rejected_up_front() {
 
 #[test]
 fn warns_about_surprising_output() {
-    let (mut spec, mut table) = (RecordSpec::new("p"), table());
+    let mut spec = RecordSpec::new("p");
+    let mut table = table();
     assert_eq!(encoder(&spec).warnings(), []);
     table.columns[0].kind = ColumnKind::BIGINT_UNSIGNED;
     table.columns[1].charset = Some("big5".into());

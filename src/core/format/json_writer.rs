@@ -203,7 +203,8 @@ pub(super) fn java_float(number: impl Copy + Into<f64> + Debug + UpperExp) -> St
 
 /// Removes the spaces that MySQL prints between the tokens of a JSON document.
 pub(super) fn compact(mut document: String) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     document.retain(|character| {
         is_in_string ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;

@@ -139,7 +139,8 @@ pub struct ChunkPosition {
 
 impl ChunkPosition {
     pub(super) fn for_row(self, row_at: usize, rows: usize) -> Self {
-        let (is_first, is_last) = (row_at == 0, row_at + 1 == rows);
+        let is_first = row_at == 0;
+        let is_last = row_at + 1 == rows;
         Self {
             is_first_of_table: self.is_first_of_table && is_first,
             is_last_of_table: self.is_last_of_table && is_last,

@@ -438,7 +438,8 @@ mod tests {
 
     #[test]
     fn debezium_version_affects_only_keys_with_schema() {
-        let (mut old, mut new) = (RecordSpec::new("p"), RecordSpec::new("p"));
+        let mut old = RecordSpec::new("p");
+        let mut new = RecordSpec::new("p");
         (new.debezium.compat, new.oversized) = (DebeziumVersion::V3_3, Oversized::Skeleton);
         assert!(!old.changes_keys(&new));
         (old.debezium.schemas, new.debezium.schemas) = (true, true);

@@ -147,7 +147,8 @@ pub enum ComparisonState {
 
 pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext) -> JobHealth {
     let subject = AlertSubject::Job(job.record.name.clone());
-    let (stall, comparison) = (stall(job), comparison(job));
+    let stall = stall(job);
+    let comparison = comparison(job);
     // The timeline may be one step out of date, so use its stall duration only if the job is still stalled.
     let stalled_for = stall.and(timeline.stalled_for(context.now));
     let is_lasting = stalled_for >= Some(LASTING_STALL);

@@ -124,7 +124,8 @@ impl JobFile {
 
     /// Returns the text, and the origin of each of its lines.
     pub(crate) fn render(&self) -> (String, Vec<usize>) {
-        let (mut text, mut origins) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut origins = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
             let has_keys = matches!(
                 self.lines.get(at + 1).map(|next| &next.content),
@@ -145,7 +146,8 @@ impl JobFile {
 
     /// Returns the values of a fully qualified key as inline TOML: a single value, or one for each `[[item]]`.
     pub(crate) fn values_of(&self, full_key: &str) -> Vec<String> {
-        let (mut found, mut section) = (Vec::<Vec<String>>::new(), "");
+        let mut found = Vec::<Vec<String>>::new();
+        let mut section = "";
         let mut plain = Vec::new();
         for line in &self.lines {
             match &line.content {
@@ -189,7 +191,8 @@ impl JobFile {
         self.key("start", start_value(&source.start));
         self.key_if("binlog", false, source.endpoint.ignores_binlog);
         self.key("relay", source.relay_bytes.map(format_size));
-        let (snapshot, default) = (source.snapshot, CopySpec::default());
+        let snapshot = source.snapshot;
+        let default = CopySpec::default();
         self.table("source.snapshot");
         self.unless_default("parallel", snapshot.parallel, default.parallel);
         self.unless_default("chunk_rows", snapshot.chunk_rows, default.chunk_rows);
@@ -342,7 +345,8 @@ impl JobFile {
     }
 
     fn tuning(&mut self, spec: &JobSpec) {
-        let (link, apply) = (&spec.link, &spec.apply);
+        let link = &spec.link;
+        let apply = &spec.apply;
         self.table("link");
         self.unless_default("compression", link.compression, Compression::Lz4);
         self.key_if("rate", format_rate(link.rate_bytes), link.rate_bytes > 0);

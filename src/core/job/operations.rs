@@ -67,7 +67,8 @@ impl Actor {
     }
 
     fn record_at(&self, record: &mut JobRecord, version: u64, dot: Dot, what: &str, note: impl Into<Redactable>) {
-        let (at, author) = (self.at.clone(), self.author.clone());
+        let at = self.at.clone();
+        let author = self.author.clone();
         let entry = HistoryEntry {
             version,
             at,

@@ -41,7 +41,8 @@ pub(crate) fn validate(spec: &JobSpec) -> Option<Fault> {
 /// Returns why a job is incompatible with `reverse`, its `reverse_job`; `None` if they are compatible. A job that pauses on
 /// conflicts resolves none, so it is compatible with every policy.
 pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
-    let (own, name) = (spec.sink.as_mysql()?, &reverse.name);
+    let own = spec.sink.as_mysql()?;
+    let name = &reverse.name;
     let other = match reverse.require_mysql("`reverse_job`") {
         Ok(other) => other,
         Err(fault) => return Some(fault),
@@ -59,7 +60,8 @@ pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
             "set `reverse_job` in both jobs first, and then set `on_conflict`".to_owned(),
         )
     } else if both_decide && own.on_conflict != other.on_conflict.mirrored() {
-        let (theirs, fitting) = (other.on_conflict.decision(), other.on_conflict.mirrored().decision());
+        let theirs = other.on_conflict.decision();
+        let fitting = other.on_conflict.mirrored().decision();
         (
             format!("{} in this job, and {theirs} in job {name}", own.on_conflict.decision()),
             format!("use on_conflict = \"{fitting}\"{by_way_of_pause}"),

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn ddl_that_changes_row_layout_cannot_be_skipped() {
-        let (known, name) = (table_with_key(), table_with_key().name);
+        let known = table_with_key();
+        let name = table_with_key().name;
         let known = [known];
         let execute = || {
             vec![DdlStep::Execute {

@@ -64,7 +64,8 @@ impl JobStages {
             return None;
         }
         let parse = |text: &str| TransactionSet::parse(text).ok();
-        let (received, mut read) = (parse(&sink.received)?, parse(&source.read)?);
+        let received = parse(&sink.received)?;
+        let mut read = parse(&source.read)?;
         // The source task's report may be older than the sink's, so count everything received as read.
         read.union(&received);
         let sending = source.waits.rate.percent.zip(source.waits.link.percent);
@@ -95,7 +96,9 @@ impl JobStages {
     /// long waits.
     fn bottleneck(&self, source: &SourceStatus, sink: &SinkStatus) -> Bottleneck {
         let is_long = |wait: WaitTime| wait.percent >= Some(MOSTLY_PERCENT);
-        let (read, send, apply) = (self.read.transactions, self.send.transactions, self.apply.transactions);
+        let read = self.read.transactions;
+        let send = self.send.transactions;
+        let apply = self.apply.transactions;
         if is_long(sink.target_wait) {
             Bottleneck::Target
         } else if is_long(source.waits.rate) {

@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn trend_is_lag_growth_per_second() {
-        let (growing, falling) = (timeline([5_000, 10_000, 15_000]), timeline([90_000, 15_000]));
+        let growing = timeline([5_000, 10_000, 15_000]);
+        let falling = timeline([90_000, 15_000]);
         assert_eq!((growing.lag_trend(), falling.lag_trend()), (Some(1000), Some(-15_000)));
     }
 

@@ -329,7 +329,8 @@ fn tables_text(old: &Value, new: &Value) -> String {
         let missing = table_rules(these).iter().filter(|rule| !table_rules(others).contains(rule));
         missing.map(table_name).collect()
     };
-    let (came, went) = (missing_in(new, old), missing_in(old, new));
+    let came = missing_in(new, old);
+    let went = missing_in(old, new);
     let parts: Vec<String> = [
         ("added", &came - &went),
         ("changed", &came & &went),
@@ -492,7 +493,8 @@ mod tests {
         assert_eq!(text(json!([{"schema": "s", "table": "u"}])), "tables: added s.u; removed s.t");
         let many: Vec<Value> = (0..900).map(|n| json!({"schema": "s", "table": format!("t{n}")})).collect();
         assert_eq!(text(json!(many)).chars().count(), TEXT_CHARS_MAX);
-        let (two, turned) = (json!([{"table": 1}, {"table": 2}]), json!([{"table": 2}, {"table": 1}]));
+        let two = json!([{"table": 1}, {"table": 2}]);
+        let turned = json!([{"table": 2}, {"table": 1}]);
         assert_eq!(
             tables_text(&with("/tables", two), &with("/tables", turned)),
             "tables: reordered"

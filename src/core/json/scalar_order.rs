@@ -26,9 +26,11 @@ struct Container {
 /// The number of letters differs from the number of scalars in the text.
 pub(crate) fn in_text_order(text: &[u8], letters: &[u8]) -> Result<Vec<u8>, ValueError> {
     let mark = letters.iter().position(|letter| *letter == PARTS_MARK).ok_or(TYPE_MISMATCH)?;
-    let (cells, members) = (&letters[..mark], &letters[mark + 1..]);
+    let cells = &letters[..mark];
+    let members = &letters[mark + 1..];
     let (containers, places) = scan(text)?;
-    let (mut cells_taken, mut members_taken) = (0, 0);
+    let mut cells_taken = 0;
+    let mut members_taken = 0;
     let mut next: Vec<usize> = Vec::with_capacity(containers.len());
     for container in &containers {
         let taken = if container.is_object {

@@ -219,7 +219,9 @@ fn string_value(letter: char, text: String) -> Result<JsonTree, ValueError> {
 /// Parses a date such as `2024-02-29` into MySQL's packed form.
 fn packed_date(text: &str) -> Option<i64> {
     let mut parts = text.split('-').map(|part| part.parse::<i64>().ok());
-    let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
+    let year = parts.next()??;
+    let month = parts.next()??;
+    let day = parts.next()??;
     Some((year * 13 + month) << 5 | day)
 }
 
@@ -227,7 +229,9 @@ fn packed_date(text: &str) -> Option<i64> {
 fn packed_clock(text: &str) -> Option<i64> {
     let (clock, micros) = text.split_once('.')?;
     let mut parts = clock.split(':').map(|part| part.parse::<i64>().ok());
-    let (hours, minutes, seconds) = (parts.next()??, parts.next()??, parts.next()??);
+    let hours = parts.next()??;
+    let minutes = parts.next()??;
+    let seconds = parts.next()??;
     Some((hours << 12 | minutes << 6 | seconds) << 24 | micros.parse::<i64>().ok()?)
 }
 

@@ -200,7 +200,8 @@ fn length_prefixed(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {
 
 /// Encodes an object, or an array if `keys` is `None`. Like the server, uses two-byte offsets if the container is small enough.
 fn encode_container(keys: Option<&[&[u8]]>, values: &[(u8, Vec<u8>)]) -> (u8, Vec<u8>) {
-    let (is_object, keys) = (keys.is_some(), keys.unwrap_or_default());
+    let is_object = keys.is_some();
+    let keys = keys.unwrap_or_default();
     for width in [2, 4] {
         let entries = 2 * width + keys.len() * (width + 2) + values.len() * (width + 1);
         let kept = values.iter().filter(|(kind, _)| !jsonb::is_inline(*kind, width));

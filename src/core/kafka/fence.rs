@@ -325,7 +325,8 @@ pub(super) mod tests {
 
     #[test]
     fn only_owners_without_commits_count_as_crashes() {
-        let (mut found, next) = (first(), request("b", 1, 1));
+        let mut found = first();
+        let next = request("b", 1, 1);
         assert_eq!(found.deaths_after_takeover(&next, 5000), 1);
         found.record_commit(Epoch(1), 2000);
         assert_eq!(found.deaths_after_takeover(&next, 5000), 0);

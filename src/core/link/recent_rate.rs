@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn rate_covers_recent_window() {
-        let (mut rate, mut at) = (RecentRate::default(), (0, 0));
+        let mut rate = RecentRate::default();
+        let mut at = (0, 0);
         grow(&mut rate, &mut at, 50, 200);
         assert!((990.0..=1010.0).contains(&rate.per_s().unwrap()), "{:?}", rate.per_s());
         grow(&mut rate, &mut at, 30, 0);
@@ -82,7 +83,8 @@ mod tests {
 
     #[test]
     fn counter_decrease_resets_rate() {
-        let (mut rate, mut at) = (RecentRate::default(), (0, 0));
+        let mut rate = RecentRate::default();
+        let mut at = (0, 0);
         grow(&mut rate, &mut at, 20, 200);
         rate.record(Duration::from_secs(5), 0);
         assert_eq!(rate.per_s(), None);

@@ -65,7 +65,8 @@ mod tests {
     /// Returns the steady-state window for a link of `rate` bytes per second. `busy` gives the seconds that the target needs to
     /// apply a number of bytes.
     fn settled(rate: f64, busy: impl Fn(f64) -> f64) -> u64 {
-        let (mut window, mut now) = (GrantWindow::new(4 * MIB, Duration::ZERO), 0.0);
+        let mut window = GrantWindow::new(4 * MIB, Duration::ZERO);
+        let mut now = 0.0;
         for _ in 0..100 {
             let bytes = window.bytes as f64;
             now += (bytes / rate).max(DELAY.as_secs_f64() + busy(bytes));

@@ -27,7 +27,8 @@ fn impatient() -> RestartPolicy {
 fn retries_follow_job_policy() {
     let mut peer = Peer::running(1);
     peer.at(100, policy_seen(impatient(), 9, 0));
-    let (mut now, mut waits) = (100, Vec::new());
+    let mut now = 100;
+    let mut waits = Vec::new();
     for _ in 0..2 {
         peer.at(now, NominationEvent::TaskEnded(Disposition::Retry, "lost".into()));
         let started = peer.ticks(now, now + 40_000).expect("tries again");

@@ -283,7 +283,8 @@ fn fatal_error_fails_job_until_it_changes() {
 #[test]
 fn failing_sink_moves_after_five_retries() {
     let mut peer = Peer::running(1);
-    let (mut now, mut starts) = (100, Vec::new());
+    let mut now = 100;
+    let mut starts = Vec::new();
     for _ in 0..6 {
         peer.at(now, NominationEvent::TaskEnded(Disposition::Retry, "lost".into()));
         if peer.did.contains(&NominationEffect::ReleaseClaim) {

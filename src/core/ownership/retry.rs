@@ -222,7 +222,8 @@ mod tests {
 
     #[test]
     fn delays_double_and_the_sixth_failure_moves_the_task() {
-        let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
+        let policy = RestartPolicy::default();
+        let mut attempts = Attempts::default();
         let next: Vec<RetryAction> = (0..6).map(|n| attempts.record_failure(&policy, s(n * 10), 0)).collect();
         let again = |seconds| RetryAction::Again(s(seconds));
         assert_eq!(
@@ -233,7 +234,8 @@ mod tests {
 
     #[test]
     fn avoidance_grows_to_limit_and_resets_when_healthy() {
-        let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
+        let policy = RestartPolicy::default();
+        let mut attempts = Attempts::default();
         let mut sixth = |now| (0..6).map(|_| attempts.record_failure(&policy, s(now), 0)).last();
         let next: Vec<Option<RetryAction>> = (0..5).map(&mut sixth).collect();
         assert_eq!(
@@ -248,14 +250,16 @@ mod tests {
 
     #[test]
     fn unrunnable_job_is_retried_twice_per_minute() {
-        let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
+        let policy = RestartPolicy::default();
+        let mut attempts = Attempts::default();
         let next: Vec<RetryAction> = (0..5).map(|n| attempts.require_move(&policy, s(n))).collect();
         assert_eq!(next, [4, 8, 16, 30, 30].map(|seconds| RetryAction::Move(s(seconds))));
     }
 
     #[test]
     fn infrequent_failures_do_not_move_task() {
-        let (policy, mut attempts) = (RestartPolicy::default(), Attempts::default());
+        let policy = RestartPolicy::default();
+        let mut attempts = Attempts::default();
         for n in 0..50 {
             assert_eq!(attempts.record_failure(&policy, s(n * 601), 0), RetryAction::Again(s(1)));
         }

@@ -142,10 +142,8 @@ pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
     let refuse = |refused: Refusal| fault(constraint, refused);
     let operator = constraint.operator.as_str();
     check_attribute(constraint).map_err(refuse)?;
-    let (left, right) = (
-        side_of(&constraint.attribute).map_err(refuse)?,
-        side_of(&constraint.value).map_err(refuse)?,
-    );
+    let left = side_of(&constraint.attribute).map_err(refuse)?;
+    let right = side_of(&constraint.value).map_err(refuse)?;
     check_value(operator, &constraint.value).map_err(refuse)?;
     let test = test_of(operator, &right).map_err(refuse)?;
     let text = show(constraint);
@@ -243,7 +241,8 @@ fn checked_pattern(pattern: &str) -> Result<Regex, Refusal> {
 impl Rule {
     /// Whether a peer with these attributes satisfies the rule, regardless of where the job's other task runs.
     pub(crate) fn matches(&self, attributes: &Attributes) -> bool {
-        let (left, right) = (self.left.resolve(attributes), self.right.resolve(attributes));
+        let left = self.left.resolve(attributes);
+        let right = self.right.resolve(attributes);
         match &self.test {
             Test::IsSet | Test::DistinctProperty(_) => left.is_some(),
             Test::IsNotSet => left.is_none(),

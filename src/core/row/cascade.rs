@@ -214,7 +214,8 @@ pub(crate) fn is_cascading(change: &Change, columns: &BTreeSet<usize>, layout: &
         Change::Insert { .. } => false,
         Change::Delete { .. } | Change::Partial { after: None, .. } | Change::Cascade(_) => true,
         Change::Update { before, after, .. } => {
-            let (mut old, mut new) = (Vec::new(), Vec::new());
+            let mut old = Vec::new();
+            let mut new = Vec::new();
             layout.split(&before.0, &mut old)?;
             layout.split(&after.0, &mut new)?;
             columns.iter().any(|at| old[*at] != new[*at])

@@ -98,10 +98,12 @@ pub(crate) fn push(out: &mut Vec<u8>, text: &[u8], precision: u8, scale: u8) -> 
     };
     let (is_negative, digits) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let point = digits.iter().position(|byte| *byte == b'.').unwrap_or(digits.len());
-    let (whole, fraction) = (&digits[..point], digits.get(point + 1..).unwrap_or_default());
+    let whole = &digits[..point];
+    let fraction = digits.get(point + 1..).unwrap_or_default();
     let whole_start = whole.iter().position(|byte| *byte != b'0').unwrap_or(whole.len());
     let whole = &whole[whole_start..];
-    let (whole_digits, scale) = (usize::from(precision.saturating_sub(scale)), usize::from(scale));
+    let whole_digits = usize::from(precision.saturating_sub(scale));
+    let scale = usize::from(scale);
     if whole.len() > whole_digits || fraction.len() > scale || !whole.iter().chain(fraction).all(u8::is_ascii_digit) {
         return Err(EXPECTED);
     }

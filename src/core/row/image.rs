@@ -59,7 +59,8 @@ impl PartialRow {
     /// # Errors
     /// A row does not match the layout.
     pub fn overlay(&self, below: &Row, layout: &RowLayout) -> Result<Row, RowError> {
-        let (mut values, mut known) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut known = Vec::new();
         layout.split(&below.0, &mut values)?;
         layout.split(&self.row.0, &mut known)?;
         let columns = values.iter_mut().zip(known).enumerate();

@@ -163,7 +163,8 @@ impl RowLayout {
         let nulls = image.len();
         let columns = (0..self.columns.len()).filter(|at| is_set(present, *at)).count();
         image.resize(nulls + columns.div_ceil(8), 0);
-        let (mut at, mut seen) = (self.bitmap_bytes, 0);
+        let mut at = self.bitmap_bytes;
+        let mut seen = 0;
         for (column, storage) in self.columns.iter().enumerate() {
             let is_in = is_set(present, column);
             if !is_null(bitmap, column) {
@@ -387,7 +388,8 @@ pub(crate) mod tests {
         let mut image = b"front".to_vec();
         layout.push_partial(&row.0, &present, &mut image).unwrap();
         image.extend_from_slice(b"behind");
-        let (mut known, some) = (Vec::new(), &image[5..]);
+        let mut known = Vec::new();
+        let some = &image[5..];
         let length = layout.split_partial(some, &present, &mut known).unwrap();
         assert_eq!(&some[length..], b"behind");
         values

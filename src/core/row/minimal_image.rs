@@ -48,7 +48,8 @@ impl MinimalImages {
             }
             Change::Update { table, before, after } => {
                 let columns = self.layout.columns();
-                let (mut old, mut new) = (Vec::with_capacity(columns), Vec::with_capacity(columns));
+                let mut old = Vec::with_capacity(columns);
+                let mut new = Vec::with_capacity(columns);
                 self.layout.split(&before.0, &mut old)?;
                 self.layout.split(&after.0, &mut new)?;
                 let is_changed = |at: usize| old[at] != new[at];

@@ -59,7 +59,8 @@ impl DateTimeValue {
         if seconds == 0 {
             return Self::default();
         }
-        let (days, rest) = (seconds / 86_400, seconds % 86_400);
+        let days = seconds / 86_400;
+        let rest = seconds % 86_400;
         let shifted = days + 719_468;
         let era_day = shifted % 146_097;
         let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
@@ -385,7 +386,8 @@ mod tests {
                     format!("{sign}{:02}:{:02}:{:02}.{:06}", v.hours, v.minutes, v.seconds, v.micros)
                 }
                 Value::Date(v) | Value::DateTime(v) => {
-                    let (day, time) = ((v.year, v.month, v.day), (v.hours, v.minutes, v.seconds));
+                    let day = (v.year, v.month, v.day);
+                    let time = (v.hours, v.minutes, v.seconds);
                     format!(
                         "{:04}-{:02}-{:02} {:02}:{:02}:{:02}.{:06}",
                         day.0, day.1, day.2, time.0, time.1, time.2, v.micros

@@ -142,7 +142,8 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
         .collect();
     pairs.sort_unstable();
     for (first, second) in pairs {
-        let (one, other) = (&chosen[first], &chosen[second]);
+        let one = &chosen[first];
+        let other = &chosen[second];
         let is_wanted = |table: &SelectedTable| table.rule.as_ref().is_some_and(|rule| rule.merge);
         if is_wanted(one) && is_wanted(other) {
             continue;
@@ -229,7 +230,8 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
             let (Expr::Column(at), Some(low), Some(high)) = (&**part, integer(low), integer(high)) else {
                 return false;
             };
-            let (low, high) = (Some((low, true)), Some((high, true)));
+            let low = Some((low, true));
+            let high = Some((high, true));
             narrow(*at, Range { low, high });
             true
         }

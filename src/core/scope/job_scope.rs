@@ -78,7 +78,8 @@ impl JobScope {
 
     /// Returns how replacing this scope with `next` affects a table; `None` if neither scope includes the table.
     pub fn effect(&self, next: &Self, table: &TableName) -> Option<ScopeEffect> {
-        let (before, after) = (self.choice(table), next.choice(table));
+        let before = self.choice(table);
+        let after = next.choice(table);
         let Some(after) = after else {
             return before.map(|_| ScopeEffect::Leaves);
         };
@@ -149,7 +150,8 @@ mod tests {
     #[test]
     fn only_new_or_changed_tables_are_copied() {
         use ScopeEffect::{Comes, CopiedAgain, Leaves, Stays};
-        let (before, after) = (exact(&["a", "b"]), exact(&["b", "c"]));
+        let before = exact(&["a", "b"]);
+        let after = exact(&["b", "c"]);
         let found = ["a", "b", "c", "d"].map(|table| effect(&before, &after, table));
         assert_eq!(found, [Some(Leaves), Some(Stays), Some(Comes), None]);
         // The same tables, written as rules.

@@ -90,7 +90,8 @@ impl Groups<'_> {
     /// Returns the table's name on the target. Group references in the schema template refer to the schema pattern, and those in
     /// the table template refer to the table pattern. If that pattern is not a regular expression, the other pattern is used.
     pub(crate) fn renamed(&self, name: &TableName, to: &Renaming) -> TableName {
-        let (schema, table) = (self.schema.as_ref(), self.table.as_ref());
+        let schema = self.schema.as_ref();
+        let table = self.table.as_ref();
         let part = |template: &Option<String>, old: &str, groups: Option<&Captures<'_>>| match (template, groups) {
             (None, _) => old.to_owned(),
             (Some(text), None) => text.clone(),

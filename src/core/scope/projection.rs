@@ -155,7 +155,8 @@ impl Projection {
                 before: self.row(before)?,
             }),
             Change::Update { table, before, after } => {
-                let (before, after) = (self.row(before)?, self.row(after)?);
+                let before = self.row(before)?;
+                let after = self.row(after)?;
                 (before != after).then_some(Change::Update { table, before, after })
             }
             Change::Cascade(_) => return Err(ProjectionError::Cascades),

@@ -220,7 +220,8 @@ pub fn choose(
     let rules = rules_of(exact, selection);
     let excludes: Vec<Matcher<'_>> = selection.excludes.iter().map(matcher).collect::<Result<_, _>>()?;
     let is_excluded = |name: &TableName| excludes.iter().any(|exclude| exclude.captures(name).is_some());
-    let (mut chosen, mut faults) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut faults = Vec::new();
     let mut taken = HashSet::new();
     for rule in rules.iter() {
         let matcher = matcher(&rule.which)?;
@@ -457,7 +458,8 @@ mod tests {
             filter: Some(filter.to_owned()),
             ..rule(which, Some("shop"), Some("all"))
         };
-        let (low, high) = (part("shop orders", "id < 10"), part("shop_old orders", "id >= 10"));
+        let low = part("shop orders", "id < 10");
+        let high = part("shop_old orders", "id >= 10");
         assert_eq!(chosen(vec![low.clone(), high], &[]).map(|all| all.len()), Ok(2));
         let text = chosen(vec![low, part("shop_old orders", "id >= 9")], &[]).expect_err("refused");
         assert!(text.contains("PEER1122") && text.contains("merge = true"), "{text}");

@@ -204,7 +204,8 @@ pub fn tokens(text: &str, escapes: Escapes) -> Vec<SqlToken> {
 
 /// Returns the tokens of a statement, each with its byte range in `text`, including quotes.
 pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
-    let (mut found, mut open_comments) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut open_comments = 0;
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let from = text.len() - rest.len();
@@ -255,7 +256,9 @@ pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Ve
     if text == read.as_bytes() {
         return (0..=text.len()).collect();
     }
-    let (bytes, mut offsets, mut at) = (encoding_of(client_collation).unwrap_or(Encoding::Single), Vec::new(), 0);
+    let bytes = encoding_of(client_collation).unwrap_or(Encoding::Single);
+    let mut offsets = Vec::new();
+    let mut at = 0;
     for character in read.chars() {
         offsets.extend(std::iter::repeat_n(at, character.len_utf8()));
         at += text

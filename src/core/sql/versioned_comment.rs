@@ -104,7 +104,8 @@ fn digits(content: &str, version: u32) -> (usize, bool) {
 
 /// Returns the offset after the end of a skipped comment whose content starts at `from`. Comments may be nested.
 fn skipped(text: &str, from: usize) -> usize {
-    let (mut at, mut depth) = (from, 1);
+    let mut at = from;
+    let mut depth = 1;
     while depth > 0 {
         let rest = &text[at..];
         let Some(found) = rest.find("*/") else { return text.len() };

@@ -157,10 +157,8 @@ mod tests {
 
     #[test]
     fn failed_retry_does_not_reset_lag() {
-        let (executed, second) = (
-            TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1").unwrap(),
-            Duration::from_secs(1),
-        );
+        let executed = TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1").unwrap();
+        let second = Duration::from_secs(1);
         let mut clock = LagClock::inheriting(Some(25 * second));
         clock.heartbeat(executed, 100_000_000, &TransactionSet::default(), second);
         assert_eq!(clock.lag_ms(second), Some(26_000));

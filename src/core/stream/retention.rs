@@ -33,7 +33,8 @@ impl BinlogExtent {
         if !self.purged.is_subset_of(applied) {
             return Some(0);
         }
-        let (passed, pending) = (applied.subtract(&self.purged), self.executed.subtract(applied));
+        let passed = applied.subtract(&self.purged);
+        let pending = self.executed.subtract(applied);
         if pending.is_empty() {
             return None;
         }

@@ -99,7 +99,8 @@ impl SourceId {
     /// The `server_uuid` in a MySQL GTID; `None` for the other forms.
     pub fn server_uuid(&self) -> Option<String> {
         let Self::Server { uuid, .. } = self else { return None };
-        let (uuid, tag) = (*uuid, String::new());
+        let uuid = *uuid;
+        let tag = String::new();
         Some(Self::Server { uuid, tag }.to_string())
     }
 
@@ -256,7 +257,8 @@ impl TransactionSet {
     /// # Errors
     /// As [`TransactionId::at`].
     pub fn before(place: &BinlogPosition) -> Result<Self, PositionError> {
-        let (mut set, end) = (Self::default(), TransactionId::at(&place.file, place.offset)?);
+        let mut set = Self::default();
+        let end = TransactionId::at(&place.file, place.offset)?;
         set.add_interval(&end.source, 1, end.number - 1);
         Ok(set)
     }
@@ -280,13 +282,15 @@ impl TransactionSet {
 
     fn parse_server(&mut self, text: &str) -> Result<(), PositionError> {
         let mut parts = text.split(':').map(str::trim);
-        let (uuid, tag) = (parse_uuid(parts.next().unwrap_or_default())?, String::new());
+        let uuid = parse_uuid(parts.next().unwrap_or_default())?;
+        let tag = String::new();
         let mut source = SourceId::Server { uuid, tag };
         let mut has_interval = false;
         for part in parts {
             if part.starts_with(|c: char| c.is_ascii_digit()) {
                 let (first, last) = part.split_once('-').unwrap_or((part, part));
-                let (first, last) = (parse_number(first)?, parse_number(last)?);
+                let first = parse_number(first)?;
+                let last = parse_number(last)?;
                 if first > last {
                     return Err(PositionError::new("an interval in ascending order", part));
                 }
@@ -307,7 +311,8 @@ impl TransactionSet {
 
     /// Adds one transaction with its padding. Returns false if the set already contained the transaction.
     pub fn add(&mut self, gtid: &TransactionId) -> bool {
-        let (first, last) = (gtid.number - gtid.padding.0, gtid.number + gtid.padding.1);
+        let first = gtid.number - gtid.padding.0;
+        let last = gtid.number + gtid.padding.1;
         // Fast path: in a stream, every transaction has the next number of a known source, which needs no search and no
         // allocation.
         if let Some(intervals) = self.intervals.get_mut(&gtid.source)
@@ -559,7 +564,8 @@ fn fmt_range(source: &SourceId, (first, last): (u64, u64), f: &mut fmt::Formatte
 
 impl fmt::Display for TransactionSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut server, mut separator) = (None, "");
+        let mut server = None;
+        let mut separator = "";
         for (source, intervals) in &self.intervals {
             let SourceId::Server { uuid, tag } = source else {
                 for interval in intervals {
@@ -780,9 +786,11 @@ mod tests {
 
     #[test]
     fn padding_joins_intervals_and_round_trips() {
-        let (mut applied, mut next) = (set("b.000001:900"), TransactionId::at("b.000002", 157).unwrap());
+        let mut applied = set("b.000001:900");
+        let mut next = TransactionId::at("b.000002", 157).unwrap();
         applied.pad(&mut next);
-        let (file, offset) = ("b.000002".to_owned(), 400);
+        let file = "b.000002".to_owned();
+        let offset = 400;
         next.end_at(&BinlogPosition { file, offset });
         assert_eq!(next.to_string(), "b.000002:157");
         applied.add(&serde_json::from_str(&serde_json::to_string(&next).unwrap()).unwrap());

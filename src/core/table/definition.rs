@@ -80,7 +80,8 @@ fn split_body(body: &str) -> Option<(Vec<&str>, &str)> {
 /// server does the same when it renames a table, and check names must be unique within a schema.
 fn rename_generated_check(line: String, name: &TableName, to: &TableName) -> String {
     let quoted_inner = |name: &TableName| name.table.replace('`', "``");
-    let (head, made) = ("  CONSTRAINT `", format!("{}_chk_", quoted_inner(name)));
+    let head = "  CONSTRAINT `";
+    let made = format!("{}_chk_", quoted_inner(name));
     let rest = line.strip_prefix(head).and_then(|rest| rest.strip_prefix(&made));
     match rest.filter(|rest| {
         rest.split_once("` CHECK ")

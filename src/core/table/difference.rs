@@ -28,7 +28,8 @@ impl<'a> Definition<'a> {
     pub(crate) fn new(create_sql: &'a str) -> Result<Self, String> {
         let (lines, options) =
             split_definition(create_sql).ok_or("a table definition that is not in SHOW CREATE TABLE format")?;
-        let (mut columns, mut others) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut others = Vec::new();
         for line in lines {
             let line = line.trim_start();
             match identifier_bytes(line) {
@@ -57,7 +58,8 @@ impl<'a> Definition<'a> {
 /// # Errors
 /// Describes the difference that cannot be expressed as a clause.
 pub(crate) fn clauses(before: &str, after: &str, columns: &[ColumnOutcome]) -> Result<Option<String>, String> {
-    let (before, after) = (Definition::new(before)?, Definition::new(after)?);
+    let before = Definition::new(before)?;
+    let after = Definition::new(after)?;
     let names: Vec<(&str, &str)> = columns
         .iter()
         .filter_map(|column| Some((column.before.as_deref()?, column.name.as_str())))

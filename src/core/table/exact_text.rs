@@ -40,7 +40,9 @@ fn introducer(text: &[u8]) -> Option<&[u8]> {
 /// Returns the unescaped content and the length of the quoted token at the start of `text`. The server escapes each byte
 /// separately, regardless of the character set.
 fn unquote(text: &[u8]) -> Option<(Vec<u8>, usize)> {
-    let (quote, mut content, mut at) = (text[0], Vec::new(), 1);
+    let quote = text[0];
+    let mut content = Vec::new();
+    let mut at = 1;
     loop {
         let (byte, length) = match (*text.get(at)?, text.get(at + 1)) {
             (b'\\', Some(next)) if quote == b'\'' => (u8::try_from(unescape(char::from(*next))).ok()?, 2),

@@ -13,7 +13,8 @@ use crate::core::table::schema::TableSchema;
 /// named after a foreign key or that key's first column, and the indexes that were already listed. The other functions in
 /// this module take this list as `implicit`.
 pub(crate) fn implicit_indexes(table: &TableSchema) -> Vec<String> {
-    let (create_sql, known) = (&table.create_sql, &table.state.implicit_indexes);
+    let create_sql = &table.create_sql;
+    let known = &table.state.implicit_indexes;
     let is_implicit = |index: &PlainIndex| recreate_clause(create_sql, known, &index.name).as_ref() == Some(&index.definition);
     plain_indexes(create_sql)
         .into_iter()

@@ -37,7 +37,8 @@ impl ForeignKey {
     /// Returns the foreign keys of a table in `schema`, ordered by name.
     pub(crate) fn all(create_sql: &str, schema: &str) -> Vec<Self> {
         let read = |line: &str| {
-            let ((name, key), (parent, bytes)) = (constraint_of(line)?, parent_of(line, schema)?);
+            let (name, key) = constraint_of(line)?;
+            let (parent, bytes) = parent_of(line, schema)?;
             let actions = line.rsplit_once(')')?.1;
             let action = |event: &str| {
                 let mut rules = ["CASCADE", "SET NULL", "SET DEFAULT"].into_iter();

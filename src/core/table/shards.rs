@@ -341,9 +341,11 @@ mod tests {
 
     /// Changes the shards one after the other, and returns the target's table after each change.
     fn roll(first: &str, changes: &[(usize, &str)]) -> Result<Vec<TableSchema>, ShardConflict> {
-        let (mut shards, mut targets) = ([table(first), table(first)], vec![table(first)]);
+        let mut shards = [table(first), table(first)];
+        let mut targets = vec![table(first)];
         for &(shard, columns) in changes {
-            let (before, mut after) = (&shards[shard], table(columns));
+            let before = &shards[shard];
+            let mut after = table(columns);
             let outcome = |column: &Column| ColumnOutcome {
                 before: column_of(before, &column.name).map(|column| column.name.clone()),
                 name: column.name.clone(),

@@ -81,7 +81,8 @@ impl Suspects {
     /// Compares the source's and the target's digests for the same range, and adds the rows that differ. The target must have
     /// caught up with the source's read before it was read.
     pub(crate) fn add(&mut self, source: &[RowDigest], target: &[RowDigest]) {
-        let (source, mut target) = (by_identity(source), by_identity(target));
+        let source = by_identity(source);
+        let mut target = by_identity(target);
         let mut suspect = |identity: Identity, source: Option<Seen>, target: Option<Seen>| {
             let suspect = Suspect {
                 source,
@@ -156,7 +157,8 @@ impl Suspects {
 
 fn difference(identity: &Identity, suspect: &Suspect) -> RowDifference {
     let count = |seen: &Option<Seen>| seen.as_ref().map_or(0, |seen| seen.count);
-    let (source, target) = (count(&suspect.source), count(&suspect.target));
+    let source = count(&suspect.source);
+    let target = count(&suspect.target);
     RowDifference {
         key: identity.0.clone(),
         digest: identity.1.clone(),
@@ -202,10 +204,8 @@ mod tests {
 
     #[test]
     fn persistent_difference_is_reported() {
-        let (source, target) = (
-            [row(1, "a"), row(2, "b"), row(3, "c")],
-            [row(1, "a"), row(2, "x"), row(4, "d")],
-        );
+        let source = [row(1, "a"), row(2, "b"), row(3, "c")];
+        let target = [row(1, "a"), row(2, "x"), row(4, "d")];
         let mut suspects = between(&source, &target);
         assert_eq!(suspects.open(), 3);
         for _ in 0..PROOFS {
@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn rows_without_a_key_are_counted() {
-        let (source, target) = ([alike("a", 2), alike("b", 1)], [alike("a", 5), alike("c", 1)]);
+        let source = [alike("a", 2), alike("b", 1)];
+        let target = [alike("a", 5), alike("c", 1)];
         let mut suspects = between(&source, &target);
         assert!(suspects.keys().is_empty());
         for _ in 0..PROOFS {

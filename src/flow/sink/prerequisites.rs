@@ -58,7 +58,8 @@ pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) ->
 /// Refuses a job whose rows another job would replicate back. This runs on a blocking thread, because compiling the other jobs'
 /// table patterns can be slow.
 async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
-    let (rivals, spec) = (args.rivals.clone(), args.spec.clone());
+    let rivals = args.rivals.clone();
+    let spec = args.spec.clone();
     let judged = tokio::task::spawn_blocking(move || rivals.refusal(&spec)).await;
     match judged.expect("comparing names does not panic, and nobody cancels it") {
         Some(finding) => Err(FlowError::Refused(Faults(vec![finding.fault()]))),

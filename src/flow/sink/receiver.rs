@@ -260,8 +260,10 @@ async fn acknowledge(
         mut resumption,
     } = feedback;
     let at_once = ACK_BYTES.min(window.bytes / 4);
-    let (mut granted, mut durable_seq) = (0, 0);
-    let (mut sent_rate, mut is_copy_held) = (None, false);
+    let mut granted = 0;
+    let mut durable_seq = 0;
+    let mut sent_rate = None;
+    let mut is_copy_held = false;
     let mut polls = tokio::time::interval(COPY_POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut sent_at = Instant::now();

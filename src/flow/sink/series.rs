@@ -126,7 +126,8 @@ mod tests {
         let (recorder, rendered) = Metrics::detached();
         let series = metrics::with_local_recorder(&recorder, || SinkSeries::new("a/sink"));
         let assert_sample = |name: &str, value: &str| {
-            let (text, sample) = (rendered.render(), format!("{name}{{task=\"a/sink\"}} {value}\n"));
+            let text = rendered.render();
+            let sample = format!("{name}{{task=\"a/sink\"}} {value}\n");
             assert!(text.contains(&sample), "no {sample} in {text}");
         };
         series.update_copy(&[table("done", 70), table("copying", 20), table("waiting", 0)]);

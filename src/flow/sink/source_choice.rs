@@ -201,7 +201,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn peer_is_avoided_after_three_failures_in_a_minute() {
-        let (mut choice, choose) = (SourceChoice::default(), first_of(&["a", "b"]));
+        let mut choice = SourceChoice::default();
+        let choose = first_of(&["a", "b"]);
         for _ in 0..3 {
             assert_eq!(name(choice.choose(&choose)).as_deref(), Some("a"));
             choice.failed(&started("a", 1), &PASSING, true);
@@ -222,7 +223,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn delay_doubles_and_resets_after_success() {
-        let (mut choice, choose) = (SourceChoice::default(), first_of(&["a"]));
+        let mut choice = SourceChoice::default();
+        let choose = first_of(&["a"]);
         let mut pauses = Vec::new();
         for _ in 0..6 {
             choice.choose(&choose).unwrap();

@@ -82,7 +82,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn relocates_only_after_second_network_failure() {
-        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
+        let mut reachability = SourceReachability::default();
+        let (ask, times) = asked(Some("bj-1"));
         reachability.failed(&SILENT);
         assert!(reachability.relocate(&ask).await.is_ok());
         assert_eq!(times.load(Ordering::Relaxed), 0, "nobody was asked");
@@ -93,7 +94,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn source_error_counts_as_reachable() {
-        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
+        let mut reachability = SourceReachability::default();
+        let (ask, times) = asked(Some("bj-1"));
         for _ in 0..5 {
             reachability.failed(&SILENT);
             reachability.failed(&FlowError::Ended { while_: "serving" });
@@ -104,7 +106,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn polls_for_better_peer_every_ten_seconds() {
-        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(None));
+        let mut reachability = SourceReachability::default();
+        let (ask, times) = asked(None);
         for _ in 0..60 {
             reachability.no_eligible_peer();
             assert!(reachability.relocate(&ask).await.is_ok());

@@ -218,7 +218,8 @@ async fn run_as_owner<S: Sink>(
         let has_run = !is_first || was_owned(args);
         let acquired = S::acquire(target, request(args)).await;
         let mut sink = acquired.map_err(|error| error.classify(has_run))?;
-        let (epoch, seq) = (sink.epoch(), sink.progress().seq);
+        let epoch = sink.epoch();
+        let seq = sink.progress().seq;
         if sink.progress().is_fresh()
             && let Some(applied) = meter.committed_so_far().or(args.committed_before.clone())
         {
@@ -356,7 +357,8 @@ async fn follow_sources<S: Sink>(
     meter: &Arc<SinkMeter>,
     stop: &CancellationToken,
 ) -> Result<(), FlowError> {
-    let (mut choice, mut reachability) = (SourceChoice::default(), SourceReachability::default());
+    let mut choice = SourceChoice::default();
+    let mut reachability = SourceReachability::default();
     while !stop.is_cancelled() {
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,

@@ -64,7 +64,8 @@ mod tests {
     #[test]
     fn streams_share_budget_and_release_on_drop() {
         let budget = WindowBudget::new(10);
-        let (mut first, mut second) = (budget.share(), budget.share());
+        let mut first = budget.share();
+        let mut second = budget.share();
         assert_eq!((first.take(6), second.take(6), first.take(6)), (6, 4, 0));
         drop(first);
         assert_eq!(second.take(9), 6);

@@ -114,7 +114,9 @@ impl Inbox {
 
     /// Takes items from the front, up to a total of `bytes_max`, or a single larger item.
     pub(crate) fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<BytePermit>) {
-        let (mut items, mut charges, mut total) = (Vec::new(), Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut charges = Vec::new();
+        let mut total = 0;
         while let Some(Piece::Item { bytes, .. }) = self.front()
             && (items.is_empty() || total + bytes <= bytes_max)
         {

@@ -257,7 +257,8 @@ impl Sender {
         }
         drop(permits);
         self.sent += bytes;
-        let (raw, in_flight) = (self.encoder.raw_bytes() as u64, self.in_flight());
+        let raw = self.encoder.raw_bytes() as u64;
+        let in_flight = self.in_flight();
         self.series.sent(raw, bytes);
         self.totals.send_modify(|totals| {
             totals.batches += 1;
@@ -291,7 +292,8 @@ impl Sender {
     /// larger than the window.
     async fn wait_for_credit(&mut self, bytes: u64) -> Result<(), FlowError> {
         let mut granted = self.granted.clone();
-        let (sent, window) = (self.sent, self.window_bytes);
+        let sent = self.sent;
+        let window = self.window_bytes;
         let room = async move {
             granted
                 .wait_for(|granted| *granted >= sent + bytes || *granted >= sent + window)

@@ -29,7 +29,9 @@ impl ReaderSeries {
     }
 
     pub fn read(&self, events: &[ReaderEvent]) {
-        let (mut transactions, mut rows, mut row_bytes) = (0, 0, 0);
+        let mut transactions = 0;
+        let mut rows = 0;
+        let mut row_bytes = 0;
         for event in events {
             match event {
                 ReaderEvent::Changes { changes, bytes } => {

@@ -210,7 +210,8 @@ impl KafkaProducer {
         self.failure
             .record(action, within(CALL_TIMEOUT, self.producer.flush()).await)?;
         // Save the producer's id and epoch first, because ending a transaction may change them.
-        let (id, epoch) = (self.producer.producer_id(), self.producer.producer_epoch());
+        let id = self.producer.producer_id();
+        let epoch = self.producer.producer_epoch();
         self.failure.record(action, within(CALL_TIMEOUT, decision).await)?;
         let outcome = within(CALL_TIMEOUT, self.await_markers(id, epoch)).await;
         self.failure

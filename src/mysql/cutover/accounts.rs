@@ -141,11 +141,9 @@ pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas:
             grants.extend(grants_of(session, &holder, schema).await?);
         }
     }
-    let (account, tls_details, grants) = (
-        account.clone(),
-        [cipher, issuer, subject],
-        grants.into_iter().collect::<Vec<_>>(),
-    );
+    let account = account.clone();
+    let tls_details = [cipher, issuer, subject];
+    let grants = grants.into_iter().collect::<Vec<_>>();
     Ok(AccountDefinition {
         account,
         plugin,
@@ -161,7 +159,9 @@ pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas:
 
 /// Returns an account's grants on a schema. Global privileges are included, unless a partial revoke names the schema.
 async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -> Result<Vec<SchemaGrant>, Error> {
-    let (user, host, name) = (quote::text(&holder.name), quote::text(&holder.scope), quote::text(schema));
+    let user = quote::text(&holder.name);
+    let host = quote::text(&holder.scope);
+    let name = quote::text(schema);
     let grantee = format!("GRANTEE = {}", quote::text(&format!("'{}'@'{}'", holder.name, holder.scope)));
     let of_objects = format!("{grantee} AND TABLE_SCHEMA = {name}");
     let is_revoked = if session.flavor().has_dynamic_privileges() {
@@ -194,7 +194,8 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
             .rows::<(String, Option<String>, Option<String>, Option<String>)>(sql)
             .await?
         {
-            let (schema, object) = (schema.to_owned(), kind.zip(object));
+            let schema = schema.to_owned();
+            let object = kind.zip(object);
             grants.extend(COPIED_PRIVILEGES.contains(&privilege.as_str()).then_some(SchemaGrant {
                 schema,
                 object,

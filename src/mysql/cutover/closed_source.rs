@@ -58,14 +58,17 @@ async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<Str
 /// The server cannot be read. The call can be retried.
 pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mut ReaderOptions) -> Result<SourceBreach, Error> {
     credentials::permit(spec, Task::Source)?;
-    let (server, wanted) = (spec.source.endpoint.at(&cutover.source), spec.scope().selector());
+    let server = spec.source.endpoint.at(&cutover.source);
+    let wanted = spec.scope().selector();
     let mut session = session::connect(&server).await?;
     let flavor = session.flavor();
     reader
         .from
         .union(&positions::purged(&mut session, flavor.form_of(&reader.from)).await?);
     session.close().await;
-    let (mut dump, mut marks, mut open) = (open_dump(&server, flavor, reader).await?, reader.marks(flavor), None);
+    let mut dump = open_dump(&server, flavor, reader).await?;
+    let mut marks = reader.marks(flavor);
+    let mut open = None;
     let lost = || Error::Lost {
         address: address(&server),
         reason: "the binlog dump has ended".into(),

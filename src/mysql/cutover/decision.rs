@@ -53,8 +53,11 @@ impl<'a> LockedDecision<'a> {
         let [super_read_only, offline] = ["super_read_only", "offline_mode"].map(|name| session.flavor().global_or_off(name));
         let sql = format!("SELECT @@GLOBAL.read_only + {super_read_only}, {offline}");
         let (sum, is_offline) = session.first(sql).await?.unwrap_or_default();
-        let (access, row, rival) = (access_of(sum, is_offline), DecisionRow::default(), None);
-        let (table, server) = (meta.table("cutover"), CutoverServer { access, row, rival });
+        let access = access_of(sum, is_offline);
+        let row = DecisionRow::default();
+        let rival = None;
+        let table = meta.table("cutover");
+        let server = CutoverServer { access, row, rival };
         let mut locked = Self {
             session,
             terms,
@@ -155,7 +158,8 @@ impl<'a> LockedDecision<'a> {
     /// Records the target's executed GTID set as the start position of the failback job, and returns that position. Later calls
     /// return the recorded value.
     pub(super) async fn mark_start(mut self) -> Result<Option<String>, Error> {
-        let (table, id) = (self.table.clone(), quote::text(&self.terms.id));
+        let table = self.table.clone();
+        let id = quote::text(&self.terms.id);
         if !self.server.row.is_settled {
             self.admit_own_writes().await?;
             let start = match positions::preferred_form(self.session).await? {
@@ -202,7 +206,8 @@ impl<'a> LockedDecision<'a> {
                 ServerChange::Persist(access) => self.set_access("PERSIST", access).await?,
                 ServerChange::Save(row) => self.save(row).await?,
                 ServerChange::AbortStaleRivals => {
-                    let (table, id) = (&self.table, quote::text(&self.terms.id));
+                    let table = &self.table;
+                    let id = quote::text(&self.terms.id);
                     let stale = "read_only_before IS NOT NULL AND is_committed IS NOT TRUE";
                     self.session
                         .execute(format!(

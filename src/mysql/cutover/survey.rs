@@ -81,7 +81,8 @@ async fn survey_accounts(
     let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
     let is_other = |account: &&ServerObject| name(account) != own && !account.name.starts_with("mysql.");
     let is_among = |accounts: &[ServerObject], definer: &str| accounts.iter().any(|account| name(account) == definer);
-    let (privileged, system_users) = (accounts::privileged(session).await?, accounts::system_users(session).await?);
+    let privileged = accounts::privileged(session).await?;
+    let system_users = accounts::system_users(session).await?;
     let stored = programs
         .iter()
         .filter(|program| program.object.kind != ObjectKind::Trigger)
@@ -118,10 +119,8 @@ async fn survey_accounts(
         .collect();
     // An administrator account is copied only if it is the definer of an object. Roles are not copied; instead, each account is
     // granted the privileges of its roles directly.
-    let (all, users) = (
-        accounts::list(session, "SELECT user, host FROM mysql.user").await?,
-        accounts::with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?,
-    );
+    let all = accounts::list(session, "SELECT user, host FROM mysql.user").await?;
+    let users = accounts::with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?;
     let roles = accounts::roles(session).await?;
     let is_user = |account: &ServerObject| {
         users.contains(account) && ![&privileged, &system_users, &roles].iter().any(|list| list.contains(account))

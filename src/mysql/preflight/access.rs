@@ -39,7 +39,8 @@ pub(in crate::mysql) async fn connect_checked(
         }
         Err(error) => {
             let expected = format!("a login as `{}`", endpoint.user);
-            let (found, fix) = (error.message(), error.fix());
+            let found = error.message();
+            let fix = error.fix();
             findings.push(Finding::bad(
                 Severity::Fail,
                 ErrorCode::DatabaseLogin,

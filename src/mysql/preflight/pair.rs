@@ -47,7 +47,8 @@ pub(in crate::mysql) async fn check(
     sink: &MysqlSink,
     source: &SourceFacts,
 ) -> Result<Vec<Finding>, Error> {
-    let (target, flavor) = (facts(session).await?, session.flavor());
+    let target = facts(session).await?;
+    let flavor = session.flavor();
     let mut findings = vec![
         check_pair(&source.server.uuid, &target.uuid),
         check_ids(&source.server, &target, flavor),
@@ -86,7 +87,8 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
 
 /// Fails if source and target have the same address. `check_pair` detects one server under two different addresses.
 pub(in crate::mysql) fn check_endpoints(spec: &JobSpec) -> Finding {
-    let (source, target) = (&spec.source.endpoint, spec.sink.endpoint());
+    let source = &spec.source.endpoint;
+    let target = spec.sink.endpoint();
     let object = "endpoints of source and target";
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);
@@ -126,7 +128,8 @@ fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Find
 
 /// Warns if two writable sites may generate the same auto-increment key for different rows.
 fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Finding> {
-    let ((source_step, source_offset), (target_step, target_offset)) = (source.server.auto_increment?, target.auto_increment?);
+    let (source_step, source_offset) = source.server.auto_increment?;
+    let (target_step, target_offset) = target.auto_increment?;
     // The server ignores an offset that is larger than the increment.
     let are_apart =
         source_step == target_step && source_offset != target_offset && source_offset.max(target_offset) <= source_step;
@@ -233,7 +236,8 @@ fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> 
 /// Checks `lower_case_table_names`, because a case-insensitive target may map two source tables to the same name.
 fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     let object = "lower_case_table_names of source and target";
-    let (here, there) = (source.server.lower_case_table_names, target.lower_case_table_names);
+    let here = source.server.lower_case_table_names;
+    let there = target.lower_case_table_names;
     let same = |found: String| Finding::ok(ErrorCode::NameCaseMismatch, object, found);
     let found = format!("{here} on the source, {there} on the target");
     let mut folded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -329,10 +333,8 @@ fn check_json(source: &SourceFacts, target: Flavor) -> Option<Finding> {
     };
     let columns: Vec<_> = source.tables.iter().flat_map(of_table).collect();
     (!target.has_json_type() && !columns.is_empty()).then(|| {
-        let (found, expected) = (
-            format!("{target} has no JSON type for {}", list(&columns)),
-            "column types that both servers support",
-        );
+        let found = format!("{target} has no JSON type for {}", list(&columns));
+        let expected = "column types that both servers support";
         let fix = "exclude these tables, or change the columns to LONGTEXT on the source";
         Finding::bad(
             Severity::Fail,
@@ -348,7 +350,8 @@ fn check_json(source: &SourceFacts, target: Flavor) -> Option<Finding> {
 /// Compares the default collations of the schemas, which tables created later inherit. A target schema that already has
 /// tables keeps its default, because somebody may have chosen it deliberately.
 async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Finding, Error> {
-    let (object, flavor) = ("default collations of the schemas", session.flavor());
+    let object = "default collations of the schemas";
+    let flavor = session.flavor();
     let sql = "SELECT s.SCHEMA_NAME, s.DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA AS s \
                WHERE EXISTS (SELECT 1 FROM information_schema.TABLES AS t WHERE t.TABLE_SCHEMA = s.SCHEMA_NAME)";
     let there: BTreeMap<String, String> = session.rows::<(String, String)>(sql).await?.into_iter().collect();

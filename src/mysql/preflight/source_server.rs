@@ -63,7 +63,8 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
         StartPoint::Now | StartPoint::Gtid(_) | StartPoint::File(_) | StartPoint::Time(_) => 0,
     };
     let wanted = recommended_retention(bytes, spec.link.rate_bytes);
-    let (flavor, hosting) = (session.flavor(), session.flavor().hosting());
+    let flavor = session.flavor();
+    let hosting = session.flavor().hosting();
     let (severity, found) = match extent::retention(session).await? {
         Retention::Unlimited => (Severity::Ok, "binary logs are kept until they are purged manually".to_owned()),
         Retention::Seconds(kept) => (
@@ -129,7 +130,8 @@ pub(super) async fn check_start(
         StartPoint::Gtid(set) => Ok(vec![check_set(session, object, set).await?]),
         StartPoint::Time(seconds) => {
             // Use a different replica identity than the job, because the job's own reader may be running.
-            let (server_id, replica_uuid) = (own.server_id ^ 1, uuid_of(own.uuid.as_bytes()));
+            let server_id = own.server_id ^ 1;
+            let replica_uuid = uuid_of(own.uuid.as_bytes());
             let reader = &ReaderOptions {
                 server_id,
                 replica_uuid,

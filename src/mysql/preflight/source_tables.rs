@@ -73,7 +73,8 @@ pub(super) async fn check(
     let mut readable = inspect::readable(session, &tables.chosen).await?;
     let collations = inspect::collations(session, &tables.chosen).await?;
     let schema_collations = tables::schema_collations(session).await?;
-    let (mut schemas, wanted) = (Vec::new(), spec.scope().selector());
+    let mut schemas = Vec::new();
+    let wanted = spec.scope().selector();
     for table in &chosen {
         let known = readable.remove(&table.name);
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
@@ -136,7 +137,8 @@ async fn check_unmatched_rules(
         if let Some(hidden) = check_visibility(spec, grants)
             .filter(|_| !matches!(which.table, Some(NamePattern::Exact(_))) || matches!(which.schema, NamePattern::Regex(_)))
         {
-            let (object, found) = (format!("tables {which} of the source"), "none that the account can see");
+            let object = format!("tables {which} of the source");
+            let found = "none that the account can see";
             findings.push(Finding::bad(
                 Severity::Fail,
                 ErrorCode::NoTableSelected,
@@ -212,10 +214,8 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
             "a `?` in a default or an expression of {}; it may represent an emoji, because {flavor} prints emoji as `?`",
             list(&names)
         );
-        let (expected, fix) = (
-            "definitions that the server prints exactly",
-            "if the `?` represents an emoji, create the table on the target before the job starts",
-        );
+        let expected = "definitions that the server prints exactly";
+        let fix = "if the `?` represents an emoji, create the table on the target before the job starts";
         Finding::bad(
             Severity::Warn,
             ErrorCode::SourceTable,

@@ -91,7 +91,8 @@ async fn convert(
     create_sql: &str,
     values: &mut BTreeMap<usize, Value>,
 ) -> Result<(), Error> {
-    let (mut places, mut list) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut list = Vec::new();
     for (at, value) in &*values {
         let (Value::Bytes(text), Some(charset)) = (value, &columns[*at].charset) else {
             continue;
@@ -212,11 +213,9 @@ fn typed(kind: &ColumnKind, text: Vec<u8>) -> Value {
 fn date_time(text: &str) -> Option<Value> {
     let (date, time) = text.split_once(' ').unwrap_or((text, "0:0:0"));
     let mut date = date.split('-');
-    let (year, month, day) = (
-        date.next()?.parse().ok()?,
-        date.next()?.parse().ok()?,
-        date.next()?.parse().ok()?,
-    );
+    let year = date.next()?.parse().ok()?;
+    let month = date.next()?.parse().ok()?;
+    let day = date.next()?.parse().ok()?;
     let (hours, minutes, seconds, micros) = clock(time)?;
     Some(Value::Date(
         year,
@@ -240,11 +239,9 @@ fn time(text: &str) -> Option<Value> {
 fn clock(text: &str) -> Option<(u32, u8, u8, u32)> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = whole.split(':');
-    let (hours, minutes, seconds) = (
-        parts.next()?.parse().ok()?,
-        parts.next()?.parse().ok()?,
-        parts.next()?.parse().ok()?,
-    );
+    let hours = parts.next()?.parse().ok()?;
+    let minutes = parts.next()?.parse().ok()?;
+    let seconds = parts.next()?.parse().ok()?;
     Some((hours, minutes, seconds, format!("{fraction:0<6}").parse().ok()?))
 }
 

@@ -236,7 +236,9 @@ impl<'a> Applier<'a> {
         let Some(tables) = self.first_tables.take() else {
             return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
         };
-        let (made, of, meter) = (self.target.tables_created(), tables.len(), self.report.meter());
+        let made = self.target.tables_created();
+        let of = tables.len();
+        let meter = self.report.meter();
         // Report progress while creating the tables. A job may have thousands of tables, and would otherwise look stalled during
         // this step.
         let seq = {
@@ -254,7 +256,8 @@ impl<'a> Applier<'a> {
         let seq = seq?;
         self.target.clear_tables(stop).await?;
         self.find_row_event_tables().await?;
-        let (first, meter) = (self.target.progress(), self.report.meter());
+        let first = self.target.progress();
+        let meter = self.report.meter();
         meter.set_first_source(&first.source_uuid);
         meter.started(first.executed.gtids(), &first.copy);
         self.report_scope();
@@ -394,7 +397,8 @@ impl<'a> Applier<'a> {
         Box::pin(self.read_local_writes()).await?;
         self.target.large().begin().await?;
         let meter = self.report.meter();
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         loop {
             if self.grouper.is_part_full() && self.grouper.is_inside_transaction() {
                 let part = self.grouper.take();
@@ -599,13 +603,15 @@ impl<'a> Applier<'a> {
             else {
                 return Ok(());
             };
-            let (mut table, mut edit) = (progress.tables[at].clone(), ProgressEdit::new(progress));
+            let mut table = progress.tables[at].clone();
+            let mut edit = ProgressEdit::new(progress);
             let live = table.target_name().clone();
             table.state.is_staged = false;
             edit.tables.set(&progress.tables, Some(at), table);
             self.target.close_spare_connections().await?;
             let owner = self.target.committer().owner();
-            let (meta, mut session) = (owner.meta().clone(), owner.connect_for_schema_change().await?);
+            let meta = owner.meta().clone();
+            let mut session = owner.connect_for_schema_change().await?;
             self.with_heartbeats(Box::pin(staging::swap(&mut session, &meta, &live)))
                 .await??;
             let committer = self.target.committer();

@@ -91,7 +91,9 @@ pub(crate) struct CommittedProgress {
 
 impl CommittedProgress {
     pub(crate) async fn read(owner: &mut Owner) -> Result<Self, Error> {
-        let (meta, job, epoch) = (owner.meta().clone(), owner.job().clone(), owner.epoch());
+        let meta = owner.meta().clone();
+        let job = owner.job().clone();
+        let epoch = owner.epoch();
         let progress = progress_store::read(owner.control(), &meta, &job, epoch).await?;
         let conflicts = conflict_store::recorded(owner.control(), &meta, &job).await?;
         let mut read = Self {
@@ -264,7 +266,8 @@ impl CommittedProgress {
         conflicts: RecordedConflicts,
         next: &NextProgress,
     ) -> (Vec<String>, RecordedConflicts) {
-        let (meta, job) = (owner.meta(), owner.job());
+        let meta = owner.meta();
+        let job = owner.job();
         let replaced = next
             .replaced
             .as_ref()
@@ -294,7 +297,8 @@ impl CommittedProgress {
             let gtid = TransactionId::parse(text).ok()?;
             (next.executed.contains(&gtid) && !self.progress.executed.contains(&gtid)).then_some(gtid)
         };
-        let (meta, job) = (owner.meta(), owner.job());
+        let meta = owner.meta();
+        let job = owner.job();
         let mut statements = Vec::new();
         conflicts.paused.retain(|(text, _)| {
             let has_joined = joins(text).is_some();

@@ -87,7 +87,8 @@ impl<'a> TableManager<'a> {
     /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.
     /// `created` counts the tables that exist so far.
     pub(crate) async fn start(&mut self, first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
-        let (source_uuid, tables) = (&first.source_uuid, &first.tables);
+        let source_uuid = &first.source_uuid;
+        let tables = &first.tables;
         let (owner, session, _) = self.committer.split();
         create::check_pair(source_uuid, owner.server_uuid())?;
         owner.set_source(source_uuid);
@@ -127,7 +128,8 @@ impl<'a> TableManager<'a> {
         copy: &[CopyPlan],
         created: &AtomicUsize,
     ) -> Result<Vec<PreparedTable>, Error> {
-        let (mut prepared, mut existing_tables) = (Vec::new(), Vec::new());
+        let mut prepared = Vec::new();
+        let mut existing_tables = Vec::new();
         for (id, source) in (0..).map(SchemaId).zip(tables) {
             let is_copied = copy.iter().any(|plan| plan.table == id);
             prepared.push(self.create_table(tables, source, is_copied, &mut existing_tables).await?);
@@ -147,7 +149,8 @@ impl<'a> TableManager<'a> {
         existing_tables: &mut Vec<TableSchema>,
     ) -> Result<PreparedTable, Error> {
         let (owner, session, progress) = self.committer.split();
-        let (meta, job) = (owner.meta().clone(), owner.job().clone());
+        let meta = owner.meta().clone();
+        let job = owner.job().clone();
         let others = shared::others(owner.control(), &meta, &job, tables, source).await?;
         shared::check(source, &others)?;
         // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
@@ -186,13 +189,15 @@ impl<'a> TableManager<'a> {
     /// Empties a table and resets its copy row in one transaction, so that its copy restarts.
     pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
         let (owner, _, progress) = self.committer.split();
-        let (meta, job) = (owner.meta().clone(), owner.job().clone());
+        let meta = owner.meta().clone();
+        let job = owner.job().clone();
         let source = progress.table(id)?.clone();
         let other = shared::other_owner(owner.control(), &meta, &job, &progress.get().tables, &source).await?;
         if let Some(other) = other {
             return Err(shared::reset_refused(&source, &other));
         }
-        let (mut next, at) = (progress.next(), progress.copy_at(id)?);
+        let mut next = progress.next();
+        let at = progress.copy_at(id)?;
         let row = CopyRow {
             cursor: None,
             rows: 0,

@@ -79,7 +79,8 @@ impl ReplicaSet {
             group_primaries::primary_changed(&only.spec, current).await;
             return taken_over(&format!("another member of {}", only.spec.host), &address(current));
         }
-        let (current, mut chosen_before) = (address(current), None);
+        let current = address(current);
+        let mut chosen_before = None;
         loop {
             sleep(QUERY_INTERVAL).await;
             let states = self.query_all().await;
@@ -172,7 +173,8 @@ impl WatchedServer {
             None => session::connect(&self.spec).await?,
         };
         let row = session.first::<bool>("SELECT NOT @@GLOBAL.read_only").await?;
-        let (is_writable, form) = (row.unwrap_or_default(), session.flavor().gtid_form());
+        let is_writable = row.unwrap_or_default();
+        let form = session.flavor().gtid_form();
         let executed = positions::executed(&mut session, form).await?;
         self.session = Some(session);
         Ok(ServerState {

@@ -114,7 +114,8 @@ impl SchemaChanges {
     async fn read_to_end(&mut self, session: &mut Session, statements: &mut Vec<LoggedDdl>) -> Result<(), Error> {
         type Columns = (String, u64, String, u32, u64, Vec<u8>);
         let sql = format!("SHOW BINLOG EVENTS IN {} FROM {}", quote::text(&self.at.file), self.at.offset);
-        let (at, mut bytes) = (&mut self.at, 0);
+        let at = &mut self.at;
+        let mut bytes = 0;
         let reading = session.scan(READ_TIMEOUT, "the binlog's latest events", async |conn| {
             let mut events = conn.query_iter(sql).await?;
             while let Some(event) = events.next().await? {

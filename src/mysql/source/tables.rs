@@ -185,7 +185,8 @@ pub(crate) async fn definitions_of(
     let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
     let mut tables = inspect::tables(session, &names).await?;
     let collations = schema_collations(session).await?;
-    let (mut all, wanted) = (Faults::default(), spec.scope().selector());
+    let mut all = Faults::default();
+    let wanted = spec.scope().selector();
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
         if !spec.sink.repeats_cascades() {
@@ -233,7 +234,8 @@ pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<
 
 /// Returns the default collations of the schemas that the job's rules can match.
 pub(crate) async fn wanted_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
-    let (mut collations, wanted) = (schema_collations(session).await?, spec.scope().selector());
+    let mut collations = schema_collations(session).await?;
+    let wanted = spec.scope().selector();
     collations.retain(|schema, _| wanted.has_schema(schema));
     Ok(collations)
 }

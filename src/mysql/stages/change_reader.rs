@@ -135,7 +135,8 @@ mod tests {
             let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
             Endpoint::bind(EndpointConfig::new(any, NodeId(name.into()), key.clone(), "list")).unwrap()
         };
-        let ((at_source, mut incoming), (at_sink, _none)) = (bind("source"), bind("sink"));
+        let (at_source, mut incoming) = bind("source");
+        let (at_sink, _none) = bind("sink");
         let opening = at_sink.open(at_source.local_addr(), StreamKind::Subscribe);
         let (opened, accepted) = tokio::join!(opening, incoming.recv());
         let (frames, acks) = accepted.unwrap().stream.split();

@@ -120,12 +120,11 @@ impl ChunkTasks {
             self.bounds.push((id, None));
             return;
         }
-        let (schema, low, rows) = (
-            table.schema().clone(),
-            table.cursor().cloned(),
-            table.chunk_rows(self.copy_spec.chunk_rows),
-        );
-        let (reader, thread_limit) = (self.reader(), self.copy_spec.max_threads_running);
+        let schema = table.schema().clone();
+        let low = table.cursor().cloned();
+        let rows = table.chunk_rows(self.copy_spec.chunk_rows);
+        let reader = self.reader();
+        let thread_limit = self.copy_spec.max_threads_running;
         self.spawn(async move {
             let mut reader = reader.open().await?;
             reader.yield_to_load(thread_limit).await?;
@@ -144,7 +143,8 @@ impl ChunkTasks {
         let range = interleaver.open(id, high);
         let table = interleaver.copy().table(id).expect("it was open a moment ago");
         let visible = table.required_position(interleaver.processed());
-        let (schema, retries) = (table.schema().clone(), table.retries());
+        let schema = table.schema().clone();
+        let retries = table.retries();
         let reader = self.reader();
         self.spawn(async move {
             tokio::time::sleep(RETRY_DELAY * retries).await;

@@ -76,7 +76,8 @@ impl DdlResolver<'_> {
     /// Returns the table definition that results from a step; `None` if the step defines no table.
     fn definition(&self, step: &DdlStep, ddl: &Ddl) -> Option<Result<TableSchema, Unsupported>> {
         // Translate the statement first, because the interpreter understands only MySQL's dialect.
-        let (mysql, is_mariadb) = (Flavor::default(), ddl.session.is_mariadb);
+        let mysql = Flavor::default();
+        let is_mariadb = ddl.session.is_mariadb;
         let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
         let text = &mysql.translated(text, ddl.session.parse_mode(), is_mariadb);
         let collation = &mysql.collation(ddl.schema_collation.as_deref().unwrap_or(DEFAULT_COLLATION));

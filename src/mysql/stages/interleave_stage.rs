@@ -190,10 +190,8 @@ impl InterleaveStage {
     /// Fails if the stream has missed transactions. The next stream diagnoses the cause.
     fn check_gap(&mut self) -> Result<(), Error> {
         let is_idle = self.is_idle.take() == Some(true);
-        let (executed, read) = (
-            &self.args.heartbeats.borrow().executed,
-            self.args.interleaver.processed().gtids(),
-        );
+        let executed = &self.args.heartbeats.borrow().executed;
+        let read = self.args.interleaver.processed().gtids();
         match self.gap.observe(executed, read, is_idle).filter(|_| !self.is_over) {
             None => Ok(()),
             Some(missing) => Err(Error::BrokenStream {
@@ -245,7 +243,8 @@ impl InterleaveStage {
             interleaver,
             ..
         } = &mut self.args;
-        let (scope, next) = (spec.scope(), next_scope.borrow_and_update().clone());
+        let scope = spec.scope();
+        let next = next_scope.borrow_and_update().clone();
         (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
         if let Some(next) = next.filter(|next| **next != scope) {
             let is_awaited = |effect| effect == ScopeEffect::CopiedAgain || is_beginning && effect == ScopeEffect::Leaves;

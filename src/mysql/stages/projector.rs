@@ -76,7 +76,8 @@ impl Projector {
         let places = part.details.as_mut().map(|details| std::mem::take(&mut details.places));
         let mut places = places.unwrap_or_default().into_iter();
         for change in part.changes {
-            let (id, place) = (change.table(), places.next());
+            let id = change.table();
+            let place = places.next();
             let projected = match self.tables.get(&id) {
                 Some(table) => {
                     let projected = table.projection.change(change, |row| self.passes(id, table, row));

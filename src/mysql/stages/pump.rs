@@ -131,7 +131,8 @@ impl Pump {
         if self.ready.is_empty() {
             return Ok(());
         }
-        let (events, bytes) = (std::mem::take(&mut self.ready), std::mem::take(&mut self.ready_bytes));
+        let events = std::mem::take(&mut self.ready);
+        let bytes = std::mem::take(&mut self.ready_bytes);
         self.series.read(&events);
         Ok(self.out.send(events, usize::try_from(bytes).unwrap_or(usize::MAX)).await?)
     }

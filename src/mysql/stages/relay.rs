@@ -82,7 +82,8 @@ pub(crate) async fn record(
     };
     verify(log, &history, &options.from).await?;
     let server_uuid = history.extent.server_uuid;
-    let (old, from) = (block_in_place(|| log.segments()), coverage(log, &server_uuid, &options.from));
+    let old = block_in_place(|| log.segments());
+    let from = coverage(log, &server_uuid, &options.from);
     let mut segment = RelaySegment {
         number: old.last().map_or(1, |last| last.number + 1),
         server_uuid,
@@ -100,7 +101,9 @@ pub(crate) async fn record(
     let room = bytes_max.saturating_sub(block_in_place(|| log.disk_bytes()) + INDEX_BYTES);
     options.from = segment.from.clone();
     let mut recorder = DumpRecorder::open(database, &options).await?;
-    let (mut pending, mut written, mut committed) = (Vec::new(), 0, (Instant::now(), 0));
+    let mut pending = Vec::new();
+    let mut written = 0;
+    let mut committed = (Instant::now(), 0);
     loop {
         if let Some(((gtid, commit_us), end)) = recorder.receive(&mut pending).await? {
             segment.gtids.add(&gtid);

@@ -116,7 +116,8 @@ impl ScopeLookup {
         let read = self.find_tables().await?;
         let missing = read.executed.subtract(processed.gtids());
         // With a file position, the size of the backlog is unknown, so the backlog is always searched.
-        let (mut copied, backlog) = (Vec::new(), missing.transactions().unwrap_or(1));
+        let mut copied = Vec::new();
+        let backlog = missing.transactions().unwrap_or(1);
         for name in self.concerned.copied.clone() {
             let present = read.tables.iter().find(|table| table.name == name);
             let (table, since) = match (self.logged_definition(&name, present, position, backlog).await?, present) {

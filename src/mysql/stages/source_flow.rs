@@ -318,7 +318,8 @@ impl SourceStages {
             start.flavor.form_of(start.position.gtids()),
             self.heartbeats.clone(),
         ));
-        let (mut scope, mut resumptions) = (Scope::default(), self.resumption.clone());
+        let mut scope = Scope::default();
+        let mut resumptions = self.resumption.clone();
         loop {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());

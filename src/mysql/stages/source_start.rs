@@ -292,7 +292,8 @@ async fn begin(
     } else {
         (Vec::new(), None, executed)
     };
-    let (source_uuid, position) = (session.server_uuid().to_owned(), Position::from(executed));
+    let source_uuid = session.server_uuid().to_owned();
+    let position = Position::from(executed);
     let catalog = Catalog::new(tables::wanted_collations(session, spec).await?);
     let mut items = table_items(&tables);
     items.push(Item::Start {
@@ -361,7 +362,8 @@ async fn given_start(
     start: &StartPoint,
     reader: &ReaderOptions,
 ) -> Result<TransactionSet, Error> {
-    let (form, database) = (positions::preferred_form(session).await?, &spec.source.endpoint);
+    let form = positions::preferred_form(session).await?;
+    let database = &spec.source.endpoint;
     let set = match start {
         StartPoint::Gtid(set) => start_position::checked_set(session, set).await?,
         StartPoint::File(place) => start_position::executed_before(session, place, form).await?,
@@ -421,7 +423,8 @@ pub(crate) fn schema_id(at: usize) -> SchemaId {
 /// Checks that the server supports the form of the job's position. A file position is valid only on the server that wrote the
 /// file.
 async fn check_form(session: &mut Session, spec: &JobSpec, progress: &Progress, form: PositionForm) -> Result<(), Error> {
-    let (flavor, position) = (session.flavor(), progress.executed.gtids());
+    let flavor = session.flavor();
+    let position = progress.executed.gtids();
     let mut evidence = (form != flavor.gtid_form()
         && (form != PositionForm::File || progress.source_uuid != session.server_uuid()))
     .then(|| {

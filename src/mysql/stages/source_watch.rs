@@ -56,7 +56,8 @@ async fn poll(
     form: PositionForm,
     out: &watch::Sender<SourceHeartbeat>,
 ) -> Result<Infallible, Error> {
-    let (mut ticks, mut count) = (tokio::time::interval(HEARTBEAT_INTERVAL), 0_u64);
+    let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+    let mut count = 0_u64;
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

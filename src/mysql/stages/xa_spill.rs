@@ -202,7 +202,8 @@ mod tests {
     use crate::core::table::schema::SchemaId;
 
     fn gtid(number: u64) -> TransactionId {
-        let (uuid, tag) = ([1; 16], String::new());
+        let uuid = [1; 16];
+        let tag = String::new();
         TransactionId {
             source: SourceId::Server { uuid, tag },
             number,

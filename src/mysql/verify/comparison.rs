@@ -294,7 +294,8 @@ impl<'a> TableComparison<'a> {
             if let Some(next) = next.clone().filter(|_| order.rows_per_s == 0) {
                 asked.push_back(self.prefetch(question(Some(next))));
             }
-            let (mut rows, mut differing) = (0, Vec::new());
+            let mut rows = 0;
+            let mut differing = Vec::new();
             for range in answer.ranges {
                 if let Some(expected) = &range.digest {
                     rows += expected.rows;
@@ -436,7 +437,8 @@ impl<'a> TableComparison<'a> {
             for part in answer.ranges {
                 let expected = part.digest.unwrap_or_default();
                 let found = self.target.digester().range(low.as_ref(), part.high.as_ref()).await?;
-                let (before, high) = (std::mem::replace(&mut low, part.high.clone()), part.high);
+                let before = std::mem::replace(&mut low, part.high.clone());
+                let high = part.high;
                 if found == expected {
                     continue;
                 }
@@ -591,10 +593,8 @@ impl<'a> TableComparison<'a> {
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         let row = |((found, target), source): ((&RowDifference, FoundRow), FoundRow)| {
-            let (target, source) = (
-                target.map_err(SkipReason::Unreadable)?,
-                source.map_err(SkipReason::Unreadable)?,
-            );
+            let target = target.map_err(SkipReason::Unreadable)?;
+            let source = source.map_err(SkipReason::Unreadable)?;
             let has_other_key = |row: &Row| key_of(&on_target, &layout, row).is_ok_and(|key| key != found.key);
             if found.kind == DifferenceKind::Extra && source.as_ref().is_some_and(has_other_key) {
                 return Err(SkipReason::OtherHalf);
@@ -611,7 +611,8 @@ impl<'a> TableComparison<'a> {
 
     /// Like `differing_rows`, but for a keyless table.
     async fn differing_counts(&mut self, differences: &[RowDifference]) -> Result<DifferingRows, FlowError> {
-        let (mut rows, mut executed) = (Vec::with_capacity(differences.len()), TransactionSet::default());
+        let mut rows = Vec::with_capacity(differences.len());
+        let mut executed = TransactionSet::default();
         for found in differences {
             let question = RowsRequest::Alike(found.digest.clone());
             let target = self.target.digester().answer(&question).await?;
@@ -734,7 +735,8 @@ impl<'a> TableComparison<'a> {
 
     /// Starts a request to the source's peer in the background, and retries it after transient errors.
     fn prefetch(&self, question: RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> {
-        let (ask, table) = (self.args.ask_source.clone(), self.table.clone());
+        let ask = self.args.ask_source.clone();
+        let table = self.table.clone();
         // The task is aborted when the returned future is dropped.
         let asking = AbortOnDropHandle::new(tokio::spawn(async move {
             let mut tries = 0;
@@ -833,7 +835,8 @@ pub(crate) fn key_text(table: &TableSchema, key: &Key) -> String {
 /// assumed to be prepared. Their rows are not visible on the source either, so this function stops waiting for them.
 pub(crate) async fn await_applied(applied_now: &GetApplied, executed: &TransactionSet) -> Result<(), FlowError> {
     let began = Instant::now();
-    let (mut missing, mut since) = (TransactionSet::default(), Instant::now());
+    let mut missing = TransactionSet::default();
+    let mut since = Instant::now();
     loop {
         let Some(applied) = applied_now() else {
             return Err(FlowError::Ended {

@@ -20,7 +20,8 @@ static SPELLING: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 pub(super) async fn read(session: &mut Session, table: &TableName) -> Result<TableOutline, Error> {
-    let (schema, name) = (quote::text(&table.schema), quote::text(&table.table));
+    let schema = quote::text(&table.schema);
+    let name = quote::text(&table.table);
     let of_table = format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {name}");
     let flavor = session.flavor();
     let columns = format!(
@@ -105,7 +106,8 @@ type ColumnFields = (
 /// Describes a column in MySQL 8.0 terms. A MariaDB column is described as the MySQL column that it is translated to.
 fn column_part((name, kind, collation, is_required, default, extra, generation): ColumnFields) -> OutlinePart {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    let (mut kind, mut default) = (text(kind), default.map(text));
+    let mut kind = text(kind);
+    let mut default = default.map(text);
     if let Some((_, bytes)) = dialect::BINARY_TYPES.iter().find(|(name, _)| *name == kind) {
         default = default.map(|value| dialect::binary_default(&kind, &value).unwrap_or(value));
         kind = format!("binary({bytes})");

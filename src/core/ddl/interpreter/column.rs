@@ -289,7 +289,8 @@ impl ColumnDefinition {
     }
 
     pub(super) fn line(&self, table: &SqlCollation) -> String {
-        let (Column { kind, charset, .. }, attributes) = (self.column(), &self.attributes);
+        let Column { kind, charset, .. } = self.column();
+        let attributes = &self.attributes;
         let shows_charset = (charset.is_some() || !self.data_type.labels().is_empty()) && self.collation != *table;
         let hides_null =
             attributes.is_not_null || attributes.generation.is_some() || matches!(self.data_type, DataType::Text { .. });

@@ -157,7 +157,8 @@ impl<'a> Cursor<'a> {
     /// `sql_mode`.
     pub(super) fn group(&mut self) -> Result<String> {
         self.expect("(")?;
-        let (mut text, mut depth) = ("(".to_owned(), 1usize);
+        let mut text = "(".to_owned();
+        let mut depth = 1usize;
         while depth > 0 {
             depth = depth + usize::from(self.is_at("(")) - usize::from(self.is_at(")"));
             // Two minus signs followed by a space would start a comment.

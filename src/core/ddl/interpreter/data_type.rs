@@ -180,7 +180,8 @@ impl Scalar {
     }
 
     fn parse(name: &str, arguments: &[u32], cursor: &mut Cursor<'_>) -> Option<Self> {
-        let (mut unsigned, mut zerofill) = (name == "serial", false);
+        let mut unsigned = name == "serial";
+        let mut zerofill = false;
         while cursor.is_at("signed|unsigned|zerofill") {
             unsigned |= !cursor.is_at("signed");
             zerofill |= cursor.is_at("zerofill");
@@ -225,7 +226,8 @@ impl Scalar {
             ("decimal" | "float" | "double", &[precision, scale]) => (precision, scale),
             _ => return None,
         };
-        let (precision, scale) = (u8::try_from(precision).ok()?, u8::try_from(scale).ok()?);
+        let precision = u8::try_from(precision).ok()?;
+        let scale = u8::try_from(scale).ok()?;
         let (kind, width) = match name {
             "float" => (ColumnKind::Float, precision),
             "double" => (ColumnKind::Double, precision),

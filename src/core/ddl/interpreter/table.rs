@@ -110,7 +110,8 @@ impl Table {
         if cursor.is_at("( like|select") {
             return Err(cursor.unexpected());
         }
-        let (mut columns, mut indexes) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut indexes = Vec::new();
         cursor.list(|cursor| parse_element(cursor, &mut indexes).map(|column| columns.extend(column)))?;
         let mut options = TableOptions::default();
         while !cursor.is_at_end() {

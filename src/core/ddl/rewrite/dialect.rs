@@ -262,7 +262,9 @@ impl Tokenized<'_> {
 
     /// Splits the tokens in `first..end` at commas outside parentheses. Returns the first and last token of each part.
     fn list(&self, first: usize, end: usize) -> Vec<(usize, usize)> {
-        let (mut parts, mut start, mut at) = (Vec::new(), first, first);
+        let mut parts = Vec::new();
+        let mut start = first;
+        let mut at = first;
         while at <= end {
             if at == end || self.is_sign(at, ',') {
                 parts.extend((at > start).then(|| (start, at - 1)));
@@ -369,7 +371,8 @@ impl Tokenized<'_> {
         }
         let on = (index + 2..self.tokens.len() - 1).find(|at| self.word(*at, "on"))?;
         let table_end = (on + if self.is_dot(on + 2) { 3 } else { 1 }).min(self.tokens.len() - 1);
-        let (table, head) = (self.text_of(on + 1, table_end), self.text_of(kind, on - 1));
+        let table = self.text_of(on + 1, table_end);
+        let head = self.text_of(kind, on - 1);
         if self.word(0, "drop") {
             return Some(vec![(
                 self.span(0, self.tokens.len() - 1),
@@ -443,7 +446,9 @@ impl Tokenized<'_> {
     /// Expands MariaDB's `JSON` alias, and turns an inline `REFERENCES` into a table constraint, because MySQL before 9.0 ignores
     /// the inline form.
     fn standard_column(&self, column: &ColumnSpan) -> Vec<Edit> {
-        let (mut edits, name, kind) = (Vec::new(), self.text_of(column.name, column.name), column.name + 1);
+        let mut edits = Vec::new();
+        let name = self.text_of(column.name, column.name);
+        let kind = column.name + 1;
         let after = |at: usize| self.tokens[at].1.end..self.tokens[at].1.end;
         let references = self.attributes(column).find(|at| self.is_references(*at));
         if self.word(kind, "json") {
@@ -457,10 +462,8 @@ impl Tokenized<'_> {
         }
         if let Some(at) = references {
             let first = if self.word(at - 2, "constraint") { at - 2 } else { at };
-            let (last, verb) = (
-                self.reference_end(at).min(column.end),
-                if column.is_clause { "ADD " } else { "" },
-            );
+            let last = self.reference_end(at).min(column.end);
+            let verb = if column.is_clause { "ADD " } else { "" };
             let constraint = if first < at { self.text_of(first, at - 1) } else { "" };
             edits.push((self.span(first, last), String::new()));
             edits.push((
@@ -472,7 +475,8 @@ impl Tokenized<'_> {
     }
 
     fn mysql_column(&self, column: &ColumnSpan) -> Vec<Edit> {
-        let (mut edits, kind) = (Vec::new(), column.name + 1);
+        let mut edits = Vec::new();
+        let kind = column.name + 1;
         let binary = BINARY_TYPES.iter().find(|(name, _)| self.word(kind, name));
         edits.extend(binary.map(|(_, bytes)| (self.span(kind, kind), format!("binary({bytes})"))));
         for at in self.attributes(column).skip(1) {
@@ -489,7 +493,8 @@ impl Tokenized<'_> {
     fn mysql_default(&self, kind: usize, at: usize) -> Option<Edit> {
         let is_call = matches!(self.tokens[at].0, SqlToken::Word(_)) && self.is_sign(at + 1, '(');
         let last = if is_call { self.closing(at + 1)? } else { at };
-        let (type_name, value) = (self.bare(kind)?.to_lowercase(), self.text_of(at, last));
+        let type_name = self.bare(kind)?.to_lowercase();
+        let value = self.text_of(at, last);
         let is_text = self.tokens[at].0 == SqlToken::Text;
         let replacement = match type_name.as_str() {
             "uuid" | "inet6" | "inet4" if is_call => format!("({})", binary_default(&type_name, value)?),

@@ -136,7 +136,8 @@ impl Envelope for DebeziumEnvelope {
     }
 
     fn push_control(&mut self, event: &ControlEvent<'_>, source: &RecordSource<'_>, out: &mut Vec<Record>) {
-        let (transactions, schema_changes) = (self.transactions.iter(), self.schema_changes.iter());
+        let transactions = self.transactions.iter();
+        let schema_changes = self.schema_changes.iter();
         match *event {
             ControlEvent::Begin(transaction) => out.extend(transactions.map(|topic| topic.begin(transaction, source))),
             ControlEvent::Commit(transaction) => out.extend(transactions.map(|topic| topic.end(transaction, source))),

@@ -23,7 +23,8 @@ pub(super) struct DebeziumTable {
 
 impl DebeziumTable {
     pub(crate) fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
-        let (options, columns) = (&spec.debezium, table.columns());
+        let options = &spec.debezium;
+        let columns = table.columns();
         check_columns(table, options)?;
         let name = |column: &RecordColumn| JsonWriter::new(adjusted(column.name(), options));
         let null = |column| {

@@ -85,7 +85,8 @@ fn structured_schema(kind: TemporalKind) -> ConnectSchema {
 }
 
 fn write_structured(value: TemporalValue, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
-    let ((year, month, day), [hours, minutes, seconds, micros]) = (value.date, value.clock());
+    let (year, month, day) = value.date;
+    let [hours, minutes, seconds, micros] = value.clock();
     let precision = (digits > 0).then_some(digits);
     json.raw("{");
     if value.kind == Time {

@@ -91,7 +91,8 @@ impl LocalWrites {
             source_uuid: source_uuid.to_owned(),
             open: None,
         };
-        let (journal, (position, read)) = (Arc::new(Mutex::new(journal)), watch::channel(BinlogPosition::default()));
+        let journal = Arc::new(Mutex::new(journal));
+        let (position, read) = watch::channel(BinlogPosition::default());
         let (out, mut events) = channel(QUEUE_BYTES, QUEUE_BATCHES);
         let mut pump = Pump::new(
             ReaderSeries::new(&format!("{}/sink", owner.job().name)),
@@ -101,7 +102,8 @@ impl LocalWrites {
         let shared = Arc::clone(&journal);
         let noting = async move {
             while let Some(batch) = events.recv().await {
-                let (mut journal, position) = (Arc::clone(&shared).lock_owned().await, position.clone());
+                let mut journal = Arc::clone(&shared).lock_owned().await;
+                let position = position.clone();
                 unwrap_join(
                     spawn_blocking(move || {
                         batch
@@ -130,7 +132,8 @@ impl LocalWrites {
 
     /// Returns a future that completes when the binlog has been read up to its current end, or reading has failed.
     pub(crate) async fn caught_up(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
-        let (end, mut read) = (binlog_end(control).await?, self.read.clone());
+        let end = binlog_end(control).await?;
+        let mut read = self.read.clone();
         Ok(async move { read.wait_for(|read| is_at_or_after(read, &end)).await.is_ok() })
     }
 
@@ -263,8 +266,10 @@ fn locks(
 ) -> Result<Vec<CheckedStatement>, Error> {
     let mut statements = Vec::new();
     for keys in keys.chunk_by(|a, b| a.0 == b.0) {
-        let (id, table) = (keys[0].0, tables.get(keys[0].0)?);
-        let (mut present, mut missing) = (Vec::new(), Vec::new());
+        let id = keys[0].0;
+        let table = tables.get(keys[0].0)?;
+        let mut present = Vec::new();
+        let mut missing = Vec::new();
         for (_, first) in keys {
             match &first.before {
                 None if first.is_whole => missing.push(first.row().clone()),

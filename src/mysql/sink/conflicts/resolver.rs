@@ -364,7 +364,8 @@ impl<'a> ConflictResolver<'a> {
     /// Writes a change, or the conflicting local version if that version wins. If the row's key changes, the old key and the new
     /// key are resolved separately.
     async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
-        let (table, mut keys) = (change.table(), Vec::new());
+        let table = change.table();
+        let mut keys = Vec::new();
 
         if let Some(local) = &self.state.local_writes {
             for touched in key_changes(self.tables.folding(), change)? {
@@ -510,7 +511,8 @@ impl<'a> ConflictResolver<'a> {
         }
         let author = self.order().map(|order| order.author.clone()).unwrap_or_default();
         let (owner, session, _) = self.committer.split();
-        let (meta, job) = (owner.meta(), owner.job());
+        let meta = owner.meta();
+        let job = owner.job();
         let session = session.session();
         if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == transaction.gtid) {
             let sql = conflict_store::forget_paused_statement(meta, job, transaction.gtid);

@@ -170,7 +170,8 @@ impl RowWriter<'_> {
 
     /// Writes an effect in a time zone in which its generated columns get the source's values (`rows::generated_zone`).
     async fn run_in_source_zone(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
-        let (table, limits) = (self.table, self.apply.limits().row_by_row());
+        let table = self.table;
+        let limits = self.apply.limits().row_by_row();
         let statements = || table.statements(effect, PREFER_SQL, limits, check);
         let first = self.run(statements()?).await?;
         let zone = table.events.as_ref().and_then(|events| events.zone());
@@ -179,7 +180,8 @@ impl RowWriter<'_> {
         else {
             return Ok(first);
         };
-        let (offset, mut conflict) = (zone.offset(), Some(first).filter(|first| *first != Attempt::WrongZone));
+        let offset = zone.offset();
+        let mut conflict = Some(first).filter(|first| *first != Attempt::WrongZone);
         for candidate in zone.candidates() {
             zone.set_offset(candidate);
             match self.run(statements()?).await? {
@@ -288,7 +290,8 @@ impl RowWriter<'_> {
             is_key_taken: false,
             duplicate_condition: None,
         };
-        let (mut kind, mut resolution) = (ConflictKind::Concurrent, resolved.resolution);
+        let mut kind = ConflictKind::Concurrent;
+        let mut resolution = resolved.resolution;
         let exists = blocking.own.is_some();
         if resolution.outcome != OnConflict::Pause && !self.matches_any(&condition, exists, &resolved.expected).await? {
             // The row has values that the binlog does not explain, for example after a cascade, a TRUNCATE, or a write to a key

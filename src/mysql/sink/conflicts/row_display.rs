@@ -32,7 +32,8 @@ pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
     if let Err(error) = table.layout.split(&row.0, &mut values) {
         return unreadable(&error.to_string());
     }
-    let (mut image, mut bytes) = (RowDisplay::default(), 0);
+    let mut image = RowDisplay::default();
+    let mut bytes = 0;
     for (column, raw) in table.schema.columns.iter().zip(values) {
         let shown = raw.map_or(Json::Null, |raw| value(column, raw));
         bytes += column.name.len() + shown.as_str().map_or(20, str::len);
@@ -47,7 +48,8 @@ pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
 
 /// Returns the columns whose bytes differ between two rows of a table. Generated columns are skipped.
 pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     if table.layout.split(&source.0, &mut ours).is_err() || table.layout.split(&target.0, &mut theirs).is_err() {
         return Vec::new();
     }

@@ -69,7 +69,8 @@ fn encode(
         is_whole,
     }: &RowVersion,
 ) -> Vec<u8> {
-    let (mut bytes, gtid) = (Vec::new(), gtid.to_string());
+    let mut bytes = Vec::new();
+    let gtid = gtid.to_string();
     bytes.put_u64(*commit_us);
     bytes.put_u8(u8::from(*is_whole));
     bytes.put_u32(gtid.len() as u32);
@@ -79,7 +80,9 @@ fn encode(
 }
 
 fn decode(mut bytes: Bytes) -> RowVersion {
-    let (commit_us, is_whole, gtid_bytes) = (bytes.get_u64(), bytes.get_u8() == 1, bytes.get_u32() as usize);
+    let commit_us = bytes.get_u64();
+    let is_whole = bytes.get_u8() == 1;
+    let gtid_bytes = bytes.get_u32() as usize;
     RowVersion {
         gtid: TransactionId::parse(&String::from_utf8_lossy(&bytes.split_to(gtid_bytes))).expect("`encode` wrote it"),
         commit_us,

@@ -337,10 +337,8 @@ impl SourceChange {
             explicit_timestamps: None,
             ..source.clone()
         };
-        let (mut old, mut new) = (
-            without_counter_of(before.on_target().into_owned()),
-            without_counter_of(self.after.on_target().into_owned()),
-        );
+        let mut old = without_counter_of(before.on_target().into_owned());
+        let mut new = without_counter_of(self.after.on_target().into_owned());
         let mut columns = mapped::column_outcomes(at, before, &self.after, &self.columns)?;
         if !others.is_empty() {
             let target = without_counter_of(inspect::tables(session, std::slice::from_ref(&old.name)).await?.remove(0));

@@ -100,7 +100,8 @@ impl DdlContext {
 
     /// Returns the source's statement with the target's names; `None` if it adds a foreign key that the target cannot have.
     pub(super) fn source_statement(&self, chosen: &SelectedTable) -> Option<TargetStatement> {
-        let (mut parents, mut is_changed) = (Vec::new(), chosen.to != chosen.name);
+        let mut parents = Vec::new();
+        let mut is_changed = chosen.to != chosen.name;
         let text = rewrite::relocated(&self.ddl.statement, &self.ddl.session, &mut |name, role| {
             let known = self.outcome.table(&name);
             let new = match role {

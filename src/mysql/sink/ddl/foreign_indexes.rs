@@ -104,7 +104,8 @@ pub(crate) async fn sync_indexes(
         }
         if let Some((old, successor)) = present.and_then(|present| superseded(&definition, implicit, present)) {
             info!(%table, index = %old, "replacing a foreign key index with a new index of the same name, to match the source");
-            let (old, successor) = (quote::identifier(&old), quote::identifier(&successor));
+            let old = quote::identifier(&old);
+            let successor = quote::identifier(&successor);
             alter(session, table, &format!("DROP KEY {old}")).await?;
             alter(session, table, &format!("RENAME KEY {successor} TO {old}")).await?;
             continue;
@@ -121,10 +122,8 @@ pub(crate) async fn sync_indexes(
 /// Renames the indexes back to the names in `wanted`. This is needed because the server renames an implicit index when its
 /// foreign key is replaced.
 pub(super) async fn restore_names(session: &mut Session, wanted: &TableSchema) -> Result<(), Error> {
-    let (mut found, mut missing) = (
-        plain_indexes(&definition(session, &wanted.name).await?),
-        plain_indexes(&wanted.create_sql),
-    );
+    let mut found = plain_indexes(&definition(session, &wanted.name).await?);
+    let mut missing = plain_indexes(&wanted.create_sql);
     missing.retain(|index| found.extract_if(.., |other| other.name == index.name).count() == 0);
     let parts = |index: &PlainIndex| index.definition.replacen(&quote::identifier(&index.name), "", 1);
     for index in missing {

@@ -106,7 +106,8 @@ pub(super) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
 /// Returns the statements that mark the intent of commit `seq` as done and delete the job's older entries. They run in the
 /// transaction that stores the new definitions.
 pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &TransactionId) -> [String; 2] {
-    let (table, of_job) = (meta.table("ddl_journal"), job_condition(job));
+    let table = meta.table("ddl_journal");
+    let of_job = job_condition(job);
     [
         format!("DELETE FROM {table} WHERE {of_job} AND commit_seq < {seq}"),
         format!(
@@ -158,7 +159,8 @@ impl Marker {
     }
 
     pub(crate) async fn remove(&self, session: &mut Session) -> Result<(), Error> {
-        let (before, after) = (self.meta.table(&self.before), self.meta.table(&self.after));
+        let before = self.meta.table(&self.before);
+        let after = self.meta.table(&self.after);
         session
             .execute(format!("DROP TABLE IF EXISTS {before}, {after}"))
             .await

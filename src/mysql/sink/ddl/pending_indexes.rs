@@ -117,7 +117,8 @@ impl PendingIndexes {
     /// Commits a finished index build and returns its table, or starts the next build. Does not wait for a build. Call this only
     /// while no group is in flight.
     pub(crate) async fn proceed(&mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
-        let (mut next, mut is_exclusive) = (None, false);
+        let mut next = None;
+        let mut is_exclusive = false;
         if let Some(build) = self.build.take_if(|build| build.task.is_finished()) {
             let table = build.table.clone();
             match build.commit(committer).await? {

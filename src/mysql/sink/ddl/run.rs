@@ -64,7 +64,8 @@ impl DdlRun {
         protected: ProtectedSchemas,
         committer: &mut Committer,
     ) -> Result<Self, Error> {
-        let (meta, job) = (committer.owner().meta().clone(), committer.owner().job().clone());
+        let meta = committer.owner().meta().clone();
+        let job = committer.owner().job().clone();
         let mut session = committer.owner().connect_for_schema_change().await?;
         let has_loop_guard = committer.owner().has_loop_guard();
         if has_loop_guard {
@@ -185,7 +186,8 @@ impl DdlRun {
                 self.at.outcome.note(change, &self.at.ddl, None);
             }
         }
-        let (session, at) = (&mut self.session, &self.at);
+        let session = &mut self.session;
+        let at = &self.at;
         for step in &at.ddl.steps {
             match step {
                 DdlStep::Execute { table, .. } | DdlStep::Swap { table, .. } => {

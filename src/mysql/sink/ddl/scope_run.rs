@@ -81,7 +81,8 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         registry.protected().check_writable(name).map_err(Error::unsuitable)?;
     }
     triggers::require_privilege(committer.owner(), &names).await?;
-    let (mut copy, mut change) = (Vec::new(), change.clone());
+    let mut copy = Vec::new();
+    let mut change = change.clone();
     ddl_session::relax_checks(committer.session().session()).await?;
     let mut alive = KeepAlive::new();
     let is_kept = |table: &TableSchema| {
@@ -159,7 +160,8 @@ async fn copied_again(
     tables: &[TableSchema],
     committer: &mut Committer,
 ) -> Result<CopyRow, Error> {
-    let (meta, job) = (committer.owner().meta().clone(), committer.owner().job().clone());
+    let meta = committer.owner().meta().clone();
+    let job = committer.owner().job().clone();
     if committer.owner().has_loop_guard() {
         return Err(shared::two_way_resync_error(known));
     }
@@ -225,7 +227,8 @@ pub(crate) async fn clear_tables(
     let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.needs_clearing();
     let copy = committer.committed().get().copy.iter().enumerate();
     let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
-    let (mut cleared, mut alive) = (Vec::new(), KeepAlive::new());
+    let mut cleared = Vec::new();
+    let mut alive = KeepAlive::new();
     for (at, row) in &due {
         alive.ping_if_due(committer).await?;
         let table = committer.committed().on_target(&row.table)?;
@@ -306,7 +309,8 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
 async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationToken) -> Result<bool, Error> {
     let table = quote::table(name);
     let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
-    let (mut alive, mut truncate_at) = (KeepAlive::new(), Instant::now());
+    let mut alive = KeepAlive::new();
+    let mut truncate_at = Instant::now();
     while !stop.is_cancelled() {
         alive.ping_if_due(committer).await?;
         if Instant::now() >= truncate_at {

@@ -78,7 +78,8 @@ fn with_constraints_of(live: &str, wanted: &str) -> String {
 
 /// Replaces the live table with its complete staging table.
 pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
-    let (staging, retired) = (staging_name(live), retired_name(live));
+    let staging = staging_name(live);
+    let retired = retired_name(live);
     if table_exists(session, &staging).await? {
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))

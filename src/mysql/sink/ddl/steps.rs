@@ -232,7 +232,8 @@ impl Steps<'_> {
     /// Records that a table must be replaced by a new copy. After the commit, `scope_run::clear_tables` recreates the table or
     /// creates its staging table.
     async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
-        let (name, target) = (&by.table.name, by.table.target_name());
+        let name = &by.table.name;
+        let target = by.table.target_name();
         self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
         if !self.applies() {
             self.at.outcome.put(by.table.clone());
@@ -375,7 +376,8 @@ impl Steps<'_> {
             .repoint(pairs, wanted)
             .map_err(|faults| self.at.violates_rules(&faults))?;
         for child in children.iter().filter(|_| self.at.mode != DdlMode::Returning) {
-            let (before, after) = (child.on_target(), self.at.known(&child.name)?.on_target());
+            let before = child.on_target();
+            let after = self.at.known(&child.name)?.on_target();
             if !table_exists(self.session, &before.name).await? {
                 continue;
             }

@@ -127,7 +127,8 @@ fn crash_count_sql(meta: &Meta, request: &AcquireRequest) -> String {
 }
 
 async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Option<Epoch>, Error> {
-    let (seen, owner) = (request.epoch_seen, quote::text(&request.owner.0));
+    let seen = request.epoch_seen;
+    let owner = quote::text(&request.owner.0);
     let is_shut = "owner_id = '' AND owner_name <> ''";
     let is_protected = format!(
         "owner_id NOT IN ('', {owner}) AND ABS(TIMESTAMPDIFF(MICROSECOND, acquired_at, NOW(6))) < {}",

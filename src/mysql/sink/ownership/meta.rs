@@ -270,7 +270,9 @@ impl Meta {
     fn create_statements(&self) -> Vec<String> {
         let mut statements = Vec::new();
         for table in TABLES {
-            let (name, key, comment) = (self.table(table.name), table.key, table.comment);
+            let name = self.table(table.name);
+            let key = table.key;
+            let comment = table.comment;
             let columns = table
                 .columns
                 .iter()

@@ -46,7 +46,8 @@ pub(crate) struct ProgressCommit {
 /// its epoch into the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the
 /// same check.
 pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
-    let (seq, before) = (commit.seq, commit.seq.0 - 1);
+    let seq = commit.seq;
+    let before = commit.seq.0 - 1;
     let seq_after = if IS_FENCED {
         format!("IF(commit_seq = {before} AND epoch = {epoch}, {seq}, {NO_NUMBER} + commit_seq)")
     } else {
@@ -82,7 +83,8 @@ pub(crate) fn with_row_count_check(progress_statement: &str, expected: u64, flav
 /// any real incarnation, so it causes no lock waits.
 pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
-    let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
+    let table = meta.table("progress");
+    let name = quote::text(&job.name.0);
     format!(
         "INSERT INTO {table} (job, incarnation, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, source_commit_us) \
          VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND incarnation = {NUMBER}"

@@ -129,7 +129,8 @@ impl Ownership {
         let mut session = Session::connect(&self.sink.endpoint).await?;
         fence::prepare_control(&mut session).await?;
         self.meta.ensure(&mut session).await?;
-        let (column, text) = (kind.column(), quote::text(report));
+        let column = kind.column();
+        let text = quote::text(report);
         let sql = format!(
             // Nothing is stored if the job has been purged in the meantime.
             "INSERT INTO {} (job, incarnation, {column}) SELECT job, incarnation, {text} FROM {} WHERE {} ON DUPLICATE KEY UPDATE {column} = \
@@ -261,7 +262,8 @@ impl OwnershipStore for Ownership {
             // A job whose definitions are damaged must still be purged.
             let tables = progress_store::read_tables(&mut session, &self.meta, job).await;
             for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
-                let (live, staging) = (table.target_name(), quote::table(&staging_name(table.target_name())));
+                let live = table.target_name();
+                let staging = quote::table(&staging_name(table.target_name()));
                 session.execute("SET SESSION foreign_key_checks = 0").await?;
                 session.execute(format!("DROP TABLE IF EXISTS {staging}")).await?;
                 warn!(table = %live, "the job was purged while the table was being copied again; the table is stale and lacks \

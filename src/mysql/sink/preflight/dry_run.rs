@@ -267,13 +267,17 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
 /// writes in UTC. A CHECK constraint may therefore reject a row on the target (`tables::zoned_checks`), and generated values may
 /// differ.
 fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
-    let (mut checks, mut columns, mut enforced, mut plain) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut checks = Vec::new();
+    let mut columns = Vec::new();
+    let mut enforced = Vec::new();
+    let mut plain = Vec::new();
     for table in tables {
         let definition = table.definition.as_deref().unwrap_or_default();
         for one in definition::dependent_expressions(definition, &zoned_columns(&table.columns)) {
             if one.is_check {
                 checks.push(format!("`{}` of {}", one.name, table.target));
-                let (table, check) = (quote::table(&table.target), quote::identifier(&one.name));
+                let table = quote::table(&table.target);
+                let check = quote::identifier(&one.name);
                 enforced.push(format!("ALTER TABLE {table} ALTER CHECK {check} ENFORCED"));
             } else {
                 columns.push(format!("`{}` of {}", one.name, table.target));

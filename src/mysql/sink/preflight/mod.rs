@@ -35,7 +35,8 @@ use crate::mysql::source::binlog::positions;
 /// # Errors
 /// Only if the connection is lost. Every other problem is reported as a finding.
 pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
-    let (spec, source) = (&question.spec, question.source.as_ref());
+    let spec = &question.spec;
+    let source = question.source.as_ref();
     let mut report = CheckReport::default();
     let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
     report.findings.push(access::check_secret(spec, endpoint, "target"));

@@ -131,10 +131,8 @@ async fn check_table(
                 return data_loss_warning(session, name, object, "they will be deleted before the copy").await;
             }
             ExistingTable::Merge if !table.has_key => {
-                let (found, expected) = (
-                    "existing rows and no key",
-                    "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key",
-                );
+                let found = "existing rows and no key";
+                let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
                 let fix = format!("{away}; -- or give the source's table a primary key");
                 return Ok(Finding::bad(
                     Severity::Fail,

@@ -180,7 +180,8 @@ impl ApplySession {
         self.rollback().await?;
         // Test the settings before sending any event. An account that may not change them would be unable to reset the session
         // after an event.
-        let (mut is_taken, reset) = (true, self.session.flavor().session_settings(&GTID_AND_STRICT));
+        let mut is_taken = true;
+        let reset = self.session.flavor().session_settings(&GTID_AND_STRICT);
         for sql in [&reset, &format_description()] {
             is_taken = is_taken
                 && match self.session.execute(sql).await {
@@ -363,7 +364,8 @@ impl ApplySession {
         inside: &[String],
         progress: &str,
     ) -> Result<(), GroupFailure> {
-        let (mut packet, mut roles) = (Packet::default(), Vec::new());
+        let mut packet = Packet::default();
+        let mut roles = Vec::new();
         // The last row statement gets no guard of its own, because each extra statement costs 0.1 ms. The progress statement
         // checks its row count instead.
         let folded = statements

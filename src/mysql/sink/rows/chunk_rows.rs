@@ -56,9 +56,11 @@ pub(crate) async fn write(
 /// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
 /// failing.
 async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
-    let (mut values, mut at) = (Vec::new(), 0);
+    let mut values = Vec::new();
+    let mut at = 0;
     while at < chunk.rows.len() {
-        let (mut text, from) = (Vec::with_capacity(LOAD_BYTES + (LOAD_BYTES >> 3)), at);
+        let mut text = Vec::with_capacity(LOAD_BYTES + (LOAD_BYTES >> 3));
+        let from = at;
         while at < chunk.rows.len() && text.len() < LOAD_BYTES {
             load_data::push_row(&mut text, table, &chunk.rows[at], &mut values)?;
             at += 1;

@@ -45,7 +45,8 @@ impl GeneratedZone {
             let mut keys = lines.iter().filter(|line| !line.starts_with("  `"));
             keys.any(|line| line.contains(kind) && line.contains(&quoted(name)))
         };
-        let (mut columns, mut is_in_key) = (Vec::new(), false);
+        let mut columns = Vec::new();
+        let mut is_in_key = false;
         for found in dependent_expressions(&schema.create_sql, &zoned_columns(&schema.columns)) {
             let head = format!("  {} ", quoted(&found.name));
             match lines.iter().find(|line| !found.is_check && line.starts_with(&head)) {
@@ -92,7 +93,8 @@ impl GeneratedZone {
     /// Returns the statements that set the time zone before a row event statement and reset it afterwards; `None` for UTC.
     pub(crate) fn frame(&self, table: &Arc<GroupTable>) -> Option<[CheckedStatement; 2]> {
         let offset = Some(self.offset()).filter(|offset| *offset != 0)?;
-        let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+        let sign = if offset < 0 { '-' } else { '+' };
+        let minutes = offset.abs();
         let statement = |sql: String, operation| CheckedStatement {
             sql,
             expected: 0,
@@ -129,7 +131,8 @@ impl GeneratedZone {
                 sql.exact_condition(row)
             }
         };
-        let (mut present, mut earlier) = (BTreeMap::<String, &Row>::new(), BTreeMap::new());
+        let mut present = BTreeMap::<String, &Row>::new();
+        let mut earlier = BTreeMap::new();
         for row in effect.updates.iter().map(|(_, after)| after).chain(&effect.inserts) {
             present.insert(identity(row)?, row);
         }
@@ -150,7 +153,8 @@ impl GeneratedZone {
         if !has_key {
             earlier.append(&mut present);
         }
-        let (mut required, mut forbidden) = (Vec::new(), Vec::new());
+        let mut required = Vec::new();
+        let mut forbidden = Vec::new();
         for (key, row) in present {
             required.push(format!("{key} AND {}", self.equality(sql, row)?));
         }

@@ -224,8 +224,11 @@ impl RowEvents {
     pub fn statements(&self, effect: &TableEffect, limits: StatementLimits) -> Result<Option<Vec<CheckedStatement>>, Error> {
         let effect = self.sql.without_swaps(effect)?;
         let mut packing = EventPacker::new(self, limits);
-        let (old, new) = (Some(self.findable.clone()), Some(self.settable.clone()));
-        let (delete, update, insert) = ((old.clone(), None), (old, new.clone()), (None, new));
+        let old = Some(self.findable.clone());
+        let new = Some(self.settable.clone());
+        let delete = (old.clone(), None);
+        let update = (old, new.clone());
+        let insert = (None, new);
         let mut is_packed = true;
         for row in &effect.deletes {
             is_packed &= packing.push_whole(&delete, Some(row), None)?;
@@ -286,7 +289,8 @@ impl RowEvents {
 
     /// Returns whether a change that does not cascade is better sent as an event.
     fn prefers_event(&self, change: &Change, check: RowCheck) -> bool {
-        let (table, is_partial) = (self.table(), matches!(change, Change::Partial { .. }));
+        let table = self.table();
+        let is_partial = matches!(change, Change::Partial { .. });
         let has_json = || (0..self.columns()).any(|at| table.layout.is_json(at));
         match table.schema.key {
             _ if is_partial && self.json_changes(change).is_ok_and(|found| found.is_some()) => false,
@@ -321,7 +325,8 @@ impl RowEvents {
             return Ok(None);
         }
         if let (Some(before), Some(after), Usage::Cascades) = (before, after, self.usage) {
-            let (old, new) = (self.sql.split(before)?, self.sql.split(after)?);
+            let old = self.sql.split(before)?;
+            let new = self.sql.split(after)?;
             let changes = |at: usize| has(new_image, at) && (!has(old_image, at) || old[at] != new[at]);
             if self
                 .sql
@@ -338,7 +343,8 @@ impl RowEvents {
         if after.is_some() && !(0..self.columns()).any(is_new) {
             return Ok(None);
         }
-        let (old, new) = (bitmap(self.columns(), is_old), bitmap(self.columns(), is_new));
+        let old = bitmap(self.columns(), is_old);
+        let new = bitmap(self.columns(), is_new);
         Ok(Some((before.and(Some(old)), after.and(Some(new)))))
     }
 
@@ -446,7 +452,8 @@ impl<'a> EventPacker<'a> {
                 return Ok(false);
             }
         }
-        let (table, mut images) = (self.of.table(), std::mem::take(&mut self.images));
+        let table = self.of.table();
+        let mut images = std::mem::take(&mut self.images);
         images.clear();
         for (row, present) in [before.zip(columns.0.as_ref()), after.zip(columns.1.as_ref())]
             .into_iter()
@@ -650,7 +657,8 @@ mod tests {
         }
         assert!(events.partials(effect, &mut packing).unwrap());
         packing.end_event();
-        let (mut kinds, mut rest) = (Vec::new(), packing.events.as_slice());
+        let mut kinds = Vec::new();
+        let mut rest = packing.events.as_slice();
         while !rest.is_empty() {
             let bytes = u32::from_le_bytes(rest[LENGTH_AT..LENGTH_AT + 4].try_into().unwrap()) as usize;
             kinds.push((rest[4], bytes));

@@ -22,7 +22,8 @@ pub(crate) struct Spilled {
 pub(crate) fn spill(sql: &str, packet_bytes_max: usize) -> Spilled {
     let mut spilled = Spilled::default();
     let piece_digits = 2 * PIECE_BYTES.min(packet_bytes_max / 4);
-    let (mut rest, mut variables) = (sql, 0);
+    let mut rest = sql;
+    let mut variables = 0;
     while let Some((head, digits, tail)) = long_value(rest, packet_bytes_max) {
         let variable = format!("@peer_value_{variables}");
         variables += 1;
@@ -86,7 +87,8 @@ mod tests {
 
     #[test]
     fn long_values_move_into_user_variables() {
-        let (blob, text) = ("ab".repeat(5 << 20), "cd".repeat(1 << 20));
+        let blob = "ab".repeat(5 << 20);
+        let text = "cd".repeat(1 << 20);
         let sql = format!("INSERT INTO t VALUES (1,x'{blob}',_gbk x'{text}','x',x'ab')");
         let spilled = spill(&sql, 64 << 20);
         let expected = "INSERT INTO t VALUES (1,@peer_value_0,CONVERT(@peer_value_1 USING gbk),'x',x'ab')";
@@ -100,7 +102,8 @@ mod tests {
 
     #[test]
     fn string_ending_in_x_is_not_hex_literal() {
-        let (numbers, blob) = ("CAST(4294967296 AS SIGNED),".repeat(1 << 16), "ab".repeat(1 << 20));
+        let numbers = "CAST(4294967296 AS SIGNED),".repeat(1 << 16);
+        let blob = "ab".repeat(1 << 20);
         let sql = format!("INSERT INTO t VALUES ('x',JSON_ARRAY({numbers}1),x'{blob}')");
         let expected = format!("INSERT INTO t VALUES ('x',JSON_ARRAY({numbers}1),@peer_value_0)");
         assert!(spill(&sql, 64 << 20).sql == expected);

@@ -213,7 +213,8 @@ impl TableSql {
         for (before, after) in gone {
             self.folded(before, after.as_ref(), check, &mut statements)?;
         }
-        let (mut updated, mut replaced) = (Vec::new(), Vec::new());
+        let mut updated = Vec::new();
+        let mut replaced = Vec::new();
         for (before, after) in &effect.updates {
             if self.may_look_unchanged(before, after)? {
                 replaced.push(after)
@@ -283,7 +284,8 @@ impl TableSql {
         let head = match self.table.schema.key {
             Some(_) => self.lock_images.head.clone(),
             None => {
-                let (columns, name) = (self.quoted.join(","), &self.name);
+                let columns = self.quoted.join(",");
+                let name = &self.name;
                 format!("SELECT COUNT(*) INTO @peer_rows FROM (SELECT {columns} FROM {name} LIMIT {KEYLESS_ROWS_MAX}) t WHERE ")
             }
         };
@@ -300,7 +302,8 @@ impl TableSql {
     /// updates may hit a duplicate key. Such swaps can result from a delete followed by an insert on the source, from a repair,
     /// or from a unique key that exists only on the target.
     pub(crate) fn without_swaps<'a>(&self, effect: &'a TableEffect) -> Result<Cow<'a, TableEffect>, Error> {
-        let (mut swapping, mut kept) = (Vec::new(), Vec::new());
+        let mut swapping = Vec::new();
+        let mut kept = Vec::new();
         for update in &effect.updates {
             match self.table.changes_unique_value(&update.0, &update.1) {
                 Ok(true) => swapping.push(update),
@@ -324,7 +327,8 @@ impl TableSql {
         if !self.has_json {
             return Ok(false);
         }
-        let (old, new) = (self.split(before)?, self.split(after)?);
+        let old = self.split(before)?;
+        let new = self.split(after)?;
         let (json, others): (Vec<usize>, Vec<usize>) = self.written.iter().partition(|at| self.table.layout.is_json(**at));
         let may_be_equal = |at: &usize| match (old[*at], new[*at]) {
             (Some(old), Some(new)) => old == new || json_literal::may_be_equal(old, new),
@@ -374,7 +378,9 @@ impl TableSql {
         form: &StatementTemplate,
     ) -> Result<Vec<CheckedStatement>, Error> {
         let mut statements = Vec::new();
-        let (mut sql, mut in_statement, mut key) = (String::new(), 0, None);
+        let mut sql = String::new();
+        let mut in_statement = 0;
+        let mut key = None;
         let mut was_ignored = false;
         let rows_max = match form.row {
             RowForm::Whole | RowForm::Key => limits.rows,

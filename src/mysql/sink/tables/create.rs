@@ -322,7 +322,8 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
             quote::text(&key.index)
         );
         // A key on a column prefix could treat two different rows of the source as one.
-        let (wanted, found) = (table.key_names(), session.rows::<String>(sql).await?);
+        let wanted = table.key_names();
+        let found = session.rows::<String>(sql).await?;
         if found != wanted {
             mismatches.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));
         }

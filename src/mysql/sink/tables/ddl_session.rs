@@ -116,8 +116,10 @@ pub(crate) async fn statement(session: &mut Session, text: &[u8]) -> Result<(), 
 /// Returns the statement text to run. Fails unless the statement only defines tables, and only in schemas that the session's
 /// credentials may be used for (`peer secret allow`).
 fn confine(session: &Session, text: &[u8], source: &DdlSession) -> Result<Vec<u8>, Error> {
-    let (flavor, reading) = (session.flavor(), source.parse_mode());
-    let (text, version) = (&flavor.translated(text, reading, source.is_mariadb), flavor.comment_version());
+    let flavor = session.flavor();
+    let reading = source.parse_mode();
+    let text = &flavor.translated(text, reading, source.is_mariadb);
+    let version = flavor.comment_version();
     let found = match confinement::confined(text, reading, &source.default_schema, version) {
         Err(reason) => reason.to_owned(),
         Ok(statement) => match statement.schemas.iter().find(|schema| !may_define_in(session, schema)) {
@@ -225,7 +227,8 @@ async fn apply_source_settings(session: &mut Session, source: &DdlSession) -> Re
 }
 
 fn settings(source: &DdlSession, flavor: Flavor) -> Vec<String> {
-    let (seconds, fraction) = (source.timestamp_us / 1_000_000, source.timestamp_us % 1_000_000);
+    let seconds = source.timestamp_us / 1_000_000;
+    let fraction = source.timestamp_us % 1_000_000;
     let mut settings = vec![
         format!("timestamp = {seconds}.{fraction:06}"),
         format!("sql_mode = {}", source.sql_mode & flavor.mode_bits()),

@@ -121,7 +121,8 @@ pub(crate) async fn writers_of<'a>(
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.
 pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
     let target = table.on_target();
-    let (rows, key) = (RowSubset::from_table(table), target.key_names());
+    let rows = RowSubset::from_table(table);
+    let key = target.key_names();
     let is_apart = |other: &&SharedTableWriter| {
         !may_collide(
             is_merged(table) || other.is_foreign && is_merged(&other.table),

@@ -227,7 +227,9 @@ impl CommitQueue {
             Some(newest) => newest.next.following(),
             None => writer.committer.committed().next(),
         };
-        let (mut schedule, mut writes, mut commit_us) = (Schedule::default(), WriteSet::default(), 0);
+        let mut schedule = Schedule::default();
+        let mut writes = WriteSet::default();
+        let mut commit_us = 0;
         match &work {
             Work::Group(group) => {
                 next.add(group);

@@ -275,7 +275,8 @@ impl Assembler {
     }
 
     fn assemble(&mut self, event: &Event, end: u64) -> Assembled {
-        let (header, body) = (event.header(), event.data());
+        let header = event.header();
+        let body = event.data();
         match header.event_type_raw() {
             compressed @ kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => {
                 let (plain_kind, plain) = mariadb::inflated(compressed, body).map_err(|error| self.corrupt(error))?;
@@ -500,7 +501,8 @@ impl Assembler {
     }
 
     fn read_statement(&mut self, statement: &Statement<'_>) -> Assembled {
-        let (end, position) = (statement.end(), self.position(statement.end()));
+        let end = statement.end();
+        let position = self.position(statement.end());
         let Some(open) = &mut self.open else {
             return Err(self.broken("a statement outside of a transaction"));
         };
@@ -961,7 +963,8 @@ mod tests {
     fn xa_rows_are_buffered_until_commit() {
         let mut assembler = assembler();
         let rows = || {
-            let (table, after) = (SchemaId(0), Row(vec![0; 9].into()));
+            let table = SchemaId(0);
+            let after = Row(vec![0; 9].into());
             vec![Change::Insert { table, after }]
         };
         last_of(&mut assembler, &[gtid(1), query("", "XA START X'61',X'',1")]);

@@ -420,7 +420,8 @@ mod tests {
         let body = [&[ERROR, 0xd4, 4][..], b"#HY000purged"].concat();
         let packet = [&[u8::try_from(body.len()).unwrap(), 0, 0, 1], &body[..]].concat();
         let error = delivered(&mut DumpFeed::new(), &packet, 3).unwrap_err();
-        let (code, message) = (1236, "purged".to_owned());
+        let code = 1236;
+        let message = "purged".to_owned();
         assert_eq!(error, FeedError::Server { code, message });
     }
 }

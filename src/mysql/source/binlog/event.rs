@@ -189,7 +189,9 @@ pub(crate) fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, Corr
     const ALGORITHM: usize = 2;
     const INFLATED_SIZE: usize = 3;
     let mut cursor = ByteCursor::new(bytes);
-    let (mut payload, mut inflated, mut algorithm) = (None, None, None);
+    let mut payload = None;
+    let mut inflated = None;
+    let mut algorithm = None;
     loop {
         let Some(field) = cursor.packed() else { return Ok(None) };
         if field == END {

@@ -89,7 +89,8 @@ pub(crate) fn classify(statement: &Statement<'_>, scope: &Scope) -> Result<Optio
             .map(|name| scope.canonical_name(name))
             .collect::<BTreeSet<_>>()
     };
-    let (written, mut read) = (spelled(found.written), spelled(found.read));
+    let written = spelled(found.written);
+    let mut read = spelled(found.read);
     if written
         .iter()
         .any(|name| is_known(scope, name) || scope.choice(name).is_some())
@@ -187,7 +188,8 @@ impl HiddenWrites {
         position: &BinlogPosition,
     ) -> Result<Option<WriteRisk>, Error> {
         let is_ahead = |(file, offset): &BinlogKey| {
-            let (file, offset) = (file.clone(), *offset);
+            let file = file.clone();
+            let offset = *offset;
             is_at_or_after(&BinlogPosition { file, offset }, position)
         };
         self.removals.retain(|(_, at)| is_ahead(at));
@@ -243,7 +245,8 @@ async fn check_catalog(session: &mut Session, tables: &OtherTables) -> Result<Op
             quote::text(&name.schema),
             quote::text(&name.table)
         );
-        let (is_written, sees_triggers) = (tables.written.contains(name), grants.has_on_table("TRIGGER", name));
+        let is_written = tables.written.contains(name);
+        let sees_triggers = grants.has_on_table("TRIGGER", name);
         let doubt = match session.first::<(bool, bool)>(sql).await? {
             Some((is_view, has_trigger)) if is_view || (is_written && has_trigger) => WriteRisk::ViewOrTrigger,
             Some(_) if sees_triggers || !is_written => continue,

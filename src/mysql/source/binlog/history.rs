@@ -46,7 +46,8 @@ struct LoggedTransaction {
 impl LoggedHistory<'_> {
     /// Returns the fingerprint of a job that begins after `start`. Purged transactions are not part of it.
     pub(crate) async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
-        let (mut fingerprint, logged) = (Fingerprint::default(), start.subtract(&self.extent.purged));
+        let mut fingerprint = Fingerprint::default();
+        let logged = start.subtract(&self.extent.purged);
         let mut last: Vec<_> = logged
             .sources()
             .filter_map(|(source, intervals)| {
@@ -79,7 +80,8 @@ impl LoggedHistory<'_> {
             // in a failover by committing an empty transaction with the same GTID.
             let is_given_up = found.is_empty && !self.is_own(gtid);
             if let Some(found_us) = found.commit_us.filter(|us| *us != applied_us && !is_given_up) {
-                let (applied, found) = (rfc3339(applied_us / 1000), rfc3339(found_us / 1000));
+                let applied = rfc3339(applied_us / 1000);
+                let found = rfc3339(found_us / 1000);
                 let found = match gtid.source.binlog_position(gtid.number) {
                     Some(place) => format!(
                         "its file {} was created at {found}, but the file that the job read was created at {applied}",
@@ -113,7 +115,8 @@ impl LoggedHistory<'_> {
     }
 
     async fn read(&self, dump: &mut DumpConnection, gtid: &TransactionId) -> Result<LoggedTransaction, Error> {
-        let (mut found, mut marks) = (None, TransactionMarks::new(gtid.source.form(), TransactionSet::default()));
+        let mut found = None;
+        let mut marks = TransactionMarks::new(gtid.source.form(), TransactionSet::default());
         loop {
             let (event, mark) = match dump.next().await.map_err(explain)? {
                 FeedItem::Event(event) => {

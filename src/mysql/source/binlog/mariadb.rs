@@ -33,13 +33,17 @@ pub(super) struct GtidEvent {
 impl GtidEvent {
     pub(super) fn read(body: &[u8], server_id: u32) -> Option<Self> {
         let mut cursor = ByteCursor::new(body);
-        let (number, domain, flags) = (cursor.uint(8)? as u64, u32::try_from(cursor.uint(4)?).ok()?, cursor.uint(1)?);
+        let number = cursor.uint(8)? as u64;
+        let domain = u32::try_from(cursor.uint(4)?).ok()?;
+        let flags = cursor.uint(1)?;
         if flags & HAS_COMMIT_ID != 0 {
             cursor.skip(8)?;
         }
         let mut xid = None;
         if flags & (PREPARED_XA | COMPLETED_XA) != 0 {
-            let (format, global_bytes, branch_bytes) = (cursor.uint(4)?, cursor.uint(1)?, cursor.uint(1)?);
+            let format = cursor.uint(4)?;
+            let global_bytes = cursor.uint(1)?;
+            let branch_bytes = cursor.uint(1)?;
             let data = cursor.take(global_bytes + branch_bytes)?;
             xid = Some(Xid::from_recover(
                 i64::try_from(format).ok()?,
@@ -63,9 +67,11 @@ impl GtidEvent {
 /// Reads a `Gtid_list` event, which lists the most recent earlier transaction for each combination of server and domain.
 pub(super) fn parse_gtid_list(body: &[u8]) -> Option<TransactionSet> {
     const COUNT_MASK: usize = (1 << 28) - 1;
-    let (mut cursor, mut set) = (ByteCursor::new(body), TransactionSet::default());
+    let mut cursor = ByteCursor::new(body);
+    let mut set = TransactionSet::default();
     for _ in 0..cursor.uint(4)? & COUNT_MASK {
-        let (domain, server_id) = (u32::try_from(cursor.uint(4)?).ok()?, u32::try_from(cursor.uint(4)?).ok()?);
+        let domain = u32::try_from(cursor.uint(4)?).ok()?;
+        let server_id = u32::try_from(cursor.uint(4)?).ok()?;
         let last = TransactionId::new(SourceId::Domain { domain, server_id }, cursor.uint(8)? as u64)
             .validated()
             .ok()?;

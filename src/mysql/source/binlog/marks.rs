@@ -166,7 +166,8 @@ impl TransactionMarks {
     }
 
     fn advance(&mut self, event: &Event) -> Result<(), CorruptEvent> {
-        let (header, body) = (event.header(), event.data());
+        let header = event.header();
+        let body = event.data();
         match (header.event_type_raw(), u64::from(header.log_pos())) {
             (kind::ROTATE, _) => (self.place.offset, self.place.file) = rotation(body)?,
             (kind::HEARTBEAT, offset) if !body.is_empty() && self.place.file.as_bytes() != body => {
@@ -207,7 +208,8 @@ impl TransactionMarks {
 
 fn mysql_head(event: &GtidEvent) -> TransactionHead {
     let tag = event.tag().map(|tag| tag.as_str().to_owned()).unwrap_or_default();
-    let (original, local) = (event.original_commit_timestamp(), event.immediate_commit_timestamp());
+    let original = event.original_commit_timestamp();
+    let local = event.immediate_commit_timestamp();
     TransactionHead {
         gtid: TransactionId::new(SourceId::Server { uuid: event.sid(), tag }, event.gno()),
         commit_us: if original == 0 { local } else { original },

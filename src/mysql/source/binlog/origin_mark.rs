@@ -67,7 +67,8 @@ pub(crate) async fn read_progress(
     job: &JobName,
 ) -> Result<Option<TransactionSet>, Error> {
     const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
-    let (table, job) = (quote::qualified(meta_schema, "progress"), quote::text(&job.0));
+    let table = quote::qualified(meta_schema, "progress");
+    let job = quote::text(&job.0);
     match session
         .first::<String>(format!(
             "SELECT gtid_set FROM {table} WHERE job = {job} AND commit_seq > 0 ORDER BY incarnation DESC"

@@ -45,7 +45,8 @@ impl Payload {
             let bytes = header.get(at..at + 4).ok_or(WRONG)?;
             Ok(u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
         };
-        let (size, end) = (u64::from(number(9)?), u64::from(number(13)?));
+        let size = u64::from(number(9)?);
+        let end = u64::from(number(13)?);
         let other = BinlogEventHeader::LEN as u64 + if has_checksum { 4 } else { 0 };
         let checksum = has_checksum.then(|| {
             let mut hasher = crc32fast::Hasher::new();

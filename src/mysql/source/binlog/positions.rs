@@ -120,7 +120,8 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 /// Reads the answer to `Flavor::binlog_status`.
 pub(crate) fn parse_status(session: &Session, mut row: Option<mysql_async::Row>) -> Result<BinlogPosition, Error> {
     let position = row.as_mut().and_then(|row| {
-        let (file, offset) = (row.take_opt(0)?.ok()?, row.take_opt(1)?.ok()?);
+        let file = row.take_opt(0)?.ok()?;
+        let offset = row.take_opt(1)?.ok()?;
         Some(BinlogPosition { file, offset })
     });
     position.ok_or_else(|| Error::Unsuitable {
@@ -181,7 +182,8 @@ async fn await_snapshot(session: &mut Session, deadline: Instant) -> Result<bool
         let [(_, file), (_, offset)] = &status[..] else {
             return Err(session.unexpected("no Binlog_snapshot_position", "the status variables of MariaDB"));
         };
-        let (file, offset) = (file.clone(), offset.parse().unwrap_or(0));
+        let file = file.clone();
+        let offset = offset.parse().unwrap_or(0);
         if is_at_or_after(&BinlogPosition { file, offset }, &end) {
             return await_xa_commits(session, deadline).await;
         }
@@ -215,7 +217,8 @@ async fn await_xa_commits(session: &mut Session, deadline: Instant) -> Result<bo
 /// but not yet committed. If that count is at most the number of transactions after a position, then everything before that
 /// position is committed (docs/algorithms/positions.md#visibility).
 async fn await_commits(session: &mut Session, deadline: Instant) -> Result<bool, Error> {
-    let (mut listing, mut later) = (EventListing::from(binlog_end(session).await?), 0);
+    let mut listing = EventListing::from(binlog_end(session).await?);
+    let mut later = 0;
     loop {
         if uncommitted(session).await? <= later {
             return Ok(true);

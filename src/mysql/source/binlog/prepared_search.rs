@@ -74,7 +74,8 @@ async fn search_file(
     form: PositionForm,
     wanted: &mut BTreeMap<String, Option<TransactionId>>,
 ) -> Result<(), Error> {
-    let (mut events, mut current) = (EventListing::for_file(file), None);
+    let mut events = EventListing::for_file(file);
+    let mut current = None;
     while !events.is_at_end() {
         for event in events.next_page(session).await? {
             if event.begins_transaction() {

@@ -33,7 +33,8 @@ pub(crate) fn flags(status: &[u8]) -> u32 {
 /// The schemas in which a statement changes rows, directly or through triggers, functions and views. `None` if the server does
 /// not list them, which happens, for example, when foreign keys reference the changed table.
 pub(crate) fn updated_schemas(status: &[u8]) -> Option<Vec<String>> {
-    let (mut cursor, mut updated) = (ByteCursor::new(status), None);
+    let mut cursor = ByteCursor::new(status);
+    let mut updated = None;
     while read_variable(&mut cursor, &mut DdlSession::default(), &mut updated).is_some() {}
     updated
 }

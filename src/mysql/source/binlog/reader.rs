@@ -121,7 +121,8 @@ impl BinlogReader {
     ) -> Result<Self, Error> {
         let mut session = session::connect(database).await?;
         let scope = scope_on_server(&mut session, scope).await?;
-        let (address, server_uuid) = (session.address().to_owned(), session.server_uuid().to_owned());
+        let address = session.address().to_owned();
+        let server_uuid = session.server_uuid().to_owned();
         let flavor = session.flavor();
         session.close().await;
         let input = match replay {
@@ -238,7 +239,8 @@ impl BinlogReader {
         let table = self.assembler.scope().altered_table(ddl);
         let settled = Box::pin(system_zone::resolve(&self.database, ddl, table)).await;
         self.is_over = settled.is_err();
-        let (settled, ddl) = (settled?, self.unzoned.take());
+        let settled = settled?;
+        let ddl = self.unzoned.take();
         Ok(ddl.map(|mut ddl| {
             settled.apply(&mut ddl);
             ddl

@@ -75,7 +75,8 @@ fn without_hidden_columns(mut change: Change, table: &ScopeTable) -> Result<Chan
         Change::Cascade(_) | Change::Partial { .. } => Vec::new(),
     };
     for row in rows {
-        let (columns, mut image) = (table.layout.columns(), Vec::new());
+        let columns = table.layout.columns();
+        let mut image = Vec::new();
         table
             .layout
             .push_partial(&row.0, &bitmap(columns, |at| at < columns - table.hidden_columns), &mut image)?;
@@ -172,7 +173,8 @@ impl Rows<'_> {
         self.at += length;
         // Clear the unused bits of the null bitmap, which MySQL 5.7 and MariaDB set. Equal rows must have identical bytes.
         let columns = self.table.layout.columns();
-        let (last, used) = ((columns - 1) / 8, u8::MAX >> (7 - (columns - 1) % 8));
+        let last = (columns - 1) / 8;
+        let used = u8::MAX >> (7 - (columns - 1) % 8);
         if row[last] & !used == 0 {
             return Ok(Row(row));
         }

@@ -109,13 +109,11 @@ impl ScopeTable {
     /// Returns the table's layout for row images that end with `hidden_columns` hidden BIGINT columns. An image may omit the
     /// hidden columns and any column for which `is_optional` returns true.
     fn as_logged(&self, hidden_columns: usize, is_optional: impl Fn(usize) -> bool) -> Self {
-        let (mut schema, kind) = (
-            self.schema.clone(),
-            ColumnKind::Int {
-                bytes: 8,
-                unsigned: true,
-            },
-        );
+        let mut schema = self.schema.clone();
+        let kind = ColumnKind::Int {
+            bytes: 8,
+            unsigned: true,
+        };
         let visible = schema.columns.len();
         schema
             .columns

@@ -35,7 +35,9 @@ pub(crate) async fn executed_before(
     form: PositionForm,
 ) -> Result<TransactionSet, Error> {
     require_file(session, &start.file).await?;
-    let (mut events, mut executed, mut open) = (EventListing::for_file(&start.file), TransactionSet::default(), None);
+    let mut events = EventListing::for_file(&start.file);
+    let mut executed = TransactionSet::default();
+    let mut open = None;
     let mut next = None;
     while next.is_none() && !events.is_at_end() {
         for event in events.next_page(session).await? {
@@ -178,7 +180,8 @@ impl TimeSearch<'_> {
         let mut dump = self.open(&file).await?;
         let mut marks = TransactionMarks::new(PositionForm::File, TransactionSet::default());
         let found = loop {
-            let (before, event) = (marks.position().clone(), self.next_event(&mut dump).await?);
+            let before = marks.position().clone();
+            let event = self.next_event(&mut dump).await?;
             let mark = marks
                 .read(&event)
                 .map_err(|error| self.session.unexpected(error.to_string(), "an event"))?;
@@ -207,7 +210,8 @@ impl TimeSearch<'_> {
             ));
         }
         let mut files = listing::files(self.session).await?;
-        let (mut earlier, mut later) = (0, files.len());
+        let mut earlier = 0;
+        let mut later = files.len();
         while earlier < later {
             let middle = earlier.midpoint(later);
             match self.creation_time(&files[middle].0).await? {
@@ -252,7 +256,8 @@ impl TimeSearch<'_> {
                 FeedItem::Event(event) => return Ok(event),
                 FeedItem::Inner(..) => {}
                 FeedItem::End => {
-                    let (address, reason) = (self.session.address().to_owned(), "the binlog dump has ended".into());
+                    let address = self.session.address().to_owned();
+                    let reason = "the binlog dump has ended".into();
                     return Err(Error::Lost { address, reason });
                 }
             }

@@ -195,7 +195,8 @@ impl<'a> TableMapEvent<'a> {
             cursor.skip(1)?;
             Some(name)
         };
-        let (schema, table) = (name()?, name()?);
+        let schema = name()?;
+        let table = name()?;
         let columns = cursor.packed()?;
         let types = cursor.take(columns)?;
         let length = cursor.packed()?;
@@ -431,7 +432,8 @@ mod tests {
 
     #[test]
     fn full_cache_keeps_the_maps_of_the_current_statement() {
-        let (mut maps, scope) = (TableMaps::default(), scope(vec![INT]));
+        let mut maps = TableMaps::default();
+        let scope = scope(vec![INT]);
         for id in 0..=u16::try_from(MAPS_MAX).unwrap() {
             let mut body = map("u", &[1], &[], &[]);
             body[..2].copy_from_slice(&id.to_le_bytes());

@@ -37,7 +37,8 @@ impl Xid {
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?.trim();
         let mut parts = text.split(',');
-        let (global, branch) = (hex(parts.next()?)?, hex(parts.next()?)?);
+        let global = hex(parts.next()?)?;
+        let branch = hex(parts.next()?)?;
         let format: i64 = parts.next()?.parse().ok()?;
         let is_whole = parts.next().is_none();
         is_whole.then_some(Self {
@@ -98,7 +99,8 @@ pub(crate) fn prepare_event(body: &[u8]) -> Option<(bool, Xid)> {
     let mut cursor = ByteCursor::new(body);
     let is_one_phase = cursor.uint(1)? != 0;
     let format = u32::try_from(cursor.uint(4)?).ok()?;
-    let (global_bytes, branch_bytes) = (cursor.uint(4)?, cursor.uint(4)?);
+    let global_bytes = cursor.uint(4)?;
+    let branch_bytes = cursor.uint(4)?;
     if global_bytes.max(branch_bytes) > PART_BYTES_MAX {
         return None;
     }

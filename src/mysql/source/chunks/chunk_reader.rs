@@ -169,7 +169,8 @@ impl ChunkReader {
         mut rows: u64,
     ) -> Result<Option<Key>, Error> {
         let Some(key) = &table.key else { return Ok(None) };
-        let (deadline, flavor) = (Instant::now() + BOUND_TIMEOUT, self.session.flavor());
+        let deadline = Instant::now() + BOUND_TIMEOUT;
+        let flavor = self.session.flavor();
         let values = loop {
             let list = key
                 .columns
@@ -551,7 +552,8 @@ fn whole_table(table: &TableSchema, flavor: Flavor) -> Result<String, Error> {
 /// Streams and encodes the rows. Returns `None` as soon as they exceed the byte limit.
 async fn encoded_rows(conn: &mut Conn, table: &TableSchema, sql: String, bytes_max: u64) -> mysql_async::Result<EncodedRows> {
     let mut encoder = RowEncoder::new(table);
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     let mut result = conn.exec_iter(sql, ()).await?;
     while let Some(row) = result.next().await? {
         let row = match encoder.encode(&row.unwrap()) {

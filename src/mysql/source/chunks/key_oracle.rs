@@ -215,7 +215,8 @@ fn comparison(table: &TableSchema, question: &KeyComparison, types: Option<&Sour
                 .collect::<Vec<_>>(),
         )
     };
-    let (left, right) = (constants(&question.key)?, constants(&question.boundary)?);
+    let left = constants(&question.key)?;
+    let right = constants(&question.boundary)?;
     Ok(if left.len() == 1 {
         format!("{} <= {}", left[0], right[0])
     } else {

@@ -109,7 +109,8 @@ impl TableSql {
 
     /// Sets every column of one row.
     pub(crate) fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
-        let (set, row) = (self.assignments(after)?, self.row_condition(before, check)?);
+        let set = self.assignments(after)?;
+        let row = self.row_condition(before, check)?;
         self.update_one(before, &row, &set, self.has_empty_enum(after)?)
     }
 
@@ -184,10 +185,12 @@ impl TableSql {
     /// Returns the assignments for the known columns. Unknown TIMESTAMP and DATETIME columns are assigned to themselves, so that
     /// `ON UPDATE CURRENT_TIMESTAMP` does not change them. The result is empty if no writable column is known.
     fn known_assignments(&self, after: &PartialRow) -> Result<String, Error> {
-        let (mut set, mut kept) = (String::new(), String::new());
+        let mut set = String::new();
+        let mut kept = String::new();
         let values = self.split(&after.row)?;
         for at in self.written.iter().copied() {
-            let (name, column) = (&self.quoted[at], &self.table.schema.columns[at]);
+            let name = &self.quoted[at];
+            let column = &self.table.schema.columns[at];
             if !after.has(at) {
                 if matches!(column.kind, ColumnKind::Timestamp { .. } | ColumnKind::DateTime { .. }) {
                     let _ = write!(kept, ", {name} = {name}");
