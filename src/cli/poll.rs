@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::commands::error::CommandError;
 
-/// Runs `step` once per `interval` until it breaks. Transient errors, as from a peer that restarts, are ignored until no step has
+/// Runs `step` until it breaks, with `interval` in between. Transient errors, as during a restart, are ignored until no step has
 /// succeeded for `outage_max`.
 ///
 /// # Errors
@@ -19,14 +19,13 @@ pub(crate) async fn poll<T>(
 ) -> Result<T, CommandError> {
     let mut succeeded_at = Instant::now();
     loop {
-        let next_at = Instant::now() + interval;
         match step().await {
             Ok(ControlFlow::Break(outcome)) => return Ok(outcome),
             Ok(ControlFlow::Continue(())) => succeeded_at = Instant::now(),
             Err(error) if error.kind.is_transient() && succeeded_at.elapsed() < outage_max => {}
             Err(error) => return Err(error),
         }
-        sleep_until(next_at).await;
+        sleep(interval).await;
     }
 }
 

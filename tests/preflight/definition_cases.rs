@@ -10,6 +10,7 @@ use crate::support::servers::servers;
 /// For a source of version 8.0 and a target from 9.6 on, as the tests have them unless told otherwise.
 pub fn cases(fixture: &CheckFixture) -> Vec<Case> {
     if std::env::var("PEER_TEST_SERVERS").is_ok_and(|servers| servers != "8.0 9.7") {
+        eprintln!("the cases for table definitions need MySQL 8.0 and 9.7, and are omitted for this pair");
         return Vec::new();
     }
     let mut cases = generated(fixture);

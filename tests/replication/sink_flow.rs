@@ -205,6 +205,11 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
         reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", harness.args.job.name)),
         "{reason}"
     );
+    let mut countdown = Some(reason);
+    for _ in 0..2 {
+        let has_advanced = |status: &SinkStatus| held(status) && status.reason != countdown;
+        countdown = harness.until("the countdown advances", has_advanced).await.reason;
+    }
     assert!(harness.sources.recv().now_or_never().is_none(), "no source is asked");
 
     // What `peer restart` does.

@@ -48,8 +48,6 @@ pub struct AuditEntry {
     pub is_of_peer: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks with a reference")]
-
 impl AuditEntry {
     pub fn new(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {
         Self {

@@ -127,8 +127,6 @@ pub struct VerifyBrief {
     pub failed_tables: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
-
 const BRIEF_ERROR_BYTES_MAX: usize = 200;
 
 impl TaskBrief {

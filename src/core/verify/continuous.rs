@@ -93,8 +93,6 @@ pub struct PassResult {
     pub failure: Option<Redactable>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
-
 impl PassResult {
     pub fn new(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {
         let mut failed = pass
