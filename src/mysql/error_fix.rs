@@ -40,10 +40,10 @@ impl Error {
             Self::Server {
                 code, message, table, ..
             } => message.map(|message| match suggested_fix(*code, message, table.as_deref()) {
-                way_out if table.is_some() && self.disposition() == Disposition::Fatal => {
-                    format!("{way_out}; then `peer restart`")
+                suggestion if table.is_some() && self.disposition() == Disposition::Fatal => {
+                    format!("{suggestion}; then `peer restart`")
                 }
-                way_out => way_out,
+                suggestion => suggestion,
             }),
             Self::Refused(fault) => fault.fix.clone(),
             Self::Secret { reason, .. } => reason.fix().into(),
