@@ -10,7 +10,6 @@ use crate::commands::error::CommandError;
 use crate::commands::known_databases::jobs_of;
 use crate::core::access::role::Role;
 use crate::core::check::finding::Finding;
-use crate::core::check::finding::Severity;
 use crate::core::check::overlap;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::error_code::ErrorCode;
@@ -158,8 +157,7 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
             "if the server has TLS, submit the file again when a peer can reach the server",
         ),
     };
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::CertificatePinned,
         format!("certificate of {}", address(database)),
         found,
@@ -204,14 +202,7 @@ async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Fi
          DROP of a shared table stops the job",
         own.first()?.target
     );
-    Some(Finding::bad(
-        Severity::Warn,
-        ErrorCode::ImportedJobDiffers,
-        "tables",
-        found,
-        "",
-        "",
-    ))
+    Some(Finding::warn(ErrorCode::ImportedJobDiffers, "tables", found, "", ""))
 }
 
 fn merge_rules(spec: &mut JobSpec, shared: &[TablePattern]) {

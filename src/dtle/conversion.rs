@@ -1,7 +1,6 @@
 //! The state of a conversion: the job.toml being generated, and the warnings and faults found in the DTLE file.
 
 use crate::core::check::finding::Finding;
-use crate::core::check::finding::Severity;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::fault::Faults;
@@ -74,8 +73,7 @@ impl Conversion {
         );
         for (line, option, reason) in self.ignored {
             head.comment(&format!("Line {line}, {option}: {reason}."));
-            notes.push(Finding::bad(
-                Severity::Warn,
+            notes.push(Finding::warn(
                 ErrorCode::ImportedJobDiffers,
                 option_at(&option, line, self.cites_lines),
                 reason,

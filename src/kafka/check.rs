@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::overlap;
 use crate::core::check::report::{CheckRequest, TableFacts};
 use crate::core::error_code::ErrorCode;
@@ -223,7 +223,6 @@ impl ClusterCheck<'_> {
     }
 
     fn warn(&mut self, code: ErrorCode, object: &str, found: &str, expected: &str, fix: &str) {
-        self.findings
-            .push(Finding::bad(Severity::Warn, code, object, found, expected, fix));
+        self.findings.push(Finding::warn(code, object, found, expected, fix));
     }
 }

@@ -302,14 +302,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         let expected = "tables that are replicated back under their original name, because a loop guard never applies a change \
          to the server where the change originated, even under a different table name";
         let fix = "exclude the table with [[exclude]], and replicate it with a job that has no loop guard";
-        return Finding::bad(
-            Severity::Fail,
-            ErrorCode::ReplicationLoop,
-            OBJECT,
-            describe_rings(job, &lost),
-            expected,
-            fix,
-        );
+        return Finding::fail(ErrorCode::ReplicationLoop, OBJECT, describe_rings(job, &lost), expected, fix);
     }
     if !open.is_empty() {
         return unguarded(job, open);
@@ -326,7 +319,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
          remain different on the two sites";
         let fix = "do one of the following: set `reverse_job` to the other job; remove `on_conflict` and `check`; or set `verify \
             = \"continuous\"` to detect such rows";
-        return Finding::bad(Severity::Warn, ErrorCode::ReplicationLoop, OBJECT, found, expected, fix);
+        return Finding::warn(ErrorCode::ReplicationLoop, OBJECT, found, expected, fix);
     }
     Finding::ok(
         ErrorCode::ReplicationLoop,
@@ -394,8 +387,7 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[Oth
             table.source, from.0, from.1, to.0, to.1
         );
         let fix = "connect the servers in a one-way ring or in a star";
-        Some(Finding::bad(
-            Severity::Fail,
+        Some(Finding::fail(
             ErrorCode::ReplicationLoop,
             OBJECT,
             found,

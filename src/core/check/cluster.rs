@@ -2,7 +2,7 @@
 //!
 //! Pure; fed by `actors::requests::check` with the roster and the peers' reports.
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::{ClockReading, Side};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
@@ -75,7 +75,7 @@ pub fn check_reachable(task: Task, address: &str, answers: &[ReachAnswer]) -> Fi
             "fix the errors that the peers report, start a peer in the {side}'s network, or allow connections from one \
                  of these peers to {address}"
         );
-        return Finding::bad(Severity::Fail, id, object, found, "at least one peer, preferably two", fix);
+        return Finding::fail(id, object, found, "at least one peer, preferably two", fix);
     }
     Finding::ok(id, object, names.join(", "))
 }
@@ -103,7 +103,7 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -
         };
         let fix = "see `peer plan FILE`; raise `capacity` under [peer] in cluster.toml, end a drain, relax a constraint, or \
              start another peer";
-        return Finding::bad(Severity::Fail, id, object, found, expected, fix);
+        return Finding::fail(id, object, found, expected, fix);
     }
     if able.len() == 1 {
         let mut found = vec![Redactable::from(format!("{} only", able[0]))];
@@ -117,8 +117,7 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -
             1 => "start a second peer that satisfies the constraints and can log in to the database",
             _ => "fix the error on a second peer in the database's site, or start another peer there",
         };
-        return Finding::bad(
-            Severity::Warn,
+        return Finding::warn(
             id,
             object,
             Redactable::join(&found, "; "),
@@ -142,8 +141,7 @@ pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Finding> 
     }
     let found = format!("{} is {} ahead of {}", last.0, seconds(apart), first.0);
     let fix = "synchronize the clocks of all machines with NTP (check with chronyc tracking or timedatectl)";
-    Some(Finding::bad(
-        Severity::Warn,
+    Some(Finding::warn(
         ErrorCode::ClockSkew,
         object,
         found,
@@ -158,8 +156,7 @@ fn seconds(microseconds: u64) -> String {
 
 /// Returns the finding for a database whose inspecting peer did not respond.
 pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
-    Finding::bad(
-        Severity::Fail,
+    Finding::fail(
         ErrorCode::SideNotChecked,
         format!("check of the {side} through {peer}"),
         reason,
@@ -171,6 +168,7 @@ pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::finding::Severity;
     use crate::core::placement::ranking::rank;
     use crate::core::placement::ranking::tests::{member, spec};
 

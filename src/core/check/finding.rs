@@ -56,6 +56,26 @@ impl Finding {
         }
     }
 
+    pub fn warn(
+        id: ErrorCode,
+        object: impl Into<String>,
+        found: impl Into<Redactable>,
+        expected: impl Into<String>,
+        fix: impl Into<Redactable>,
+    ) -> Self {
+        Self::bad(Severity::Warn, id, object, found, expected, fix)
+    }
+
+    pub fn fail(
+        id: ErrorCode,
+        object: impl Into<String>,
+        found: impl Into<Redactable>,
+        expected: impl Into<String>,
+        fix: impl Into<Redactable>,
+    ) -> Self {
+        Self::bad(Severity::Fail, id, object, found, expected, fix)
+    }
+
     pub fn bad(
         severity: Severity,
         id: ErrorCode,
@@ -82,14 +102,7 @@ impl Finding {
 
     /// Converts a fault into a failed finding.
     pub fn from_fault(fault: Fault) -> Self {
-        Self::bad(
-            Severity::Fail,
-            fault.code,
-            fault.object,
-            fault.found,
-            fault.expected,
-            fault.fix,
-        )
+        Self::fail(fault.code, fault.object, fault.found, fault.expected, fault.fix)
     }
 
     pub fn fault(&self) -> Fault {

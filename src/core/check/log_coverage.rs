@@ -1,6 +1,6 @@
 //! Whether the binary log of a source holds every change that a job needs (docs/algorithms/evidence.md#completeness).
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
 use crate::core::printable::abbreviated_list;
 
@@ -67,14 +67,14 @@ impl LogSettings {
         if dropped.is_empty() {
             let found = "a binary log filter; if a session's default schema is filtered out, that session's schema changes and \
              TRUNCATE statements are not logged";
-            return Finding::bad(Severity::Warn, code, object, found, "no filter", fix);
+            return Finding::warn(code, object, found, "no filter", fix);
         }
         let found = format!(
             "a filter that keeps changes to {} out of the binary log",
             abbreviated_list(&dropped)
         );
         let fix = format!("{fix}. If the job has already run, {RECOVERY}");
-        Finding::bad(Severity::Fail, code, object, found, "every change in the binary log", fix)
+        Finding::fail(code, object, found, "every change in the binary log", fix)
     }
 
     fn replication(&self, marks: Option<&str>) -> Finding {
@@ -91,7 +91,7 @@ impl LogSettings {
             ),
             _ => return Finding::ok(code, object, "none, or logged"),
         };
-        Finding::bad(Severity::Fail, code, object, found, "every change in the binary log", fix)
+        Finding::fail(code, object, found, "every change in the binary log", fix)
     }
 }
 
@@ -101,6 +101,7 @@ const RECOVERY: &str = "changes are missing from the target: run `peer purge JOB
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::finding::Severity;
 
     #[test]
     fn filter_fails_only_if_it_drops_needed_schema() {

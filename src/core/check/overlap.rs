@@ -174,8 +174,7 @@ pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable]) -> Ve
 
 /// Returns the finding that the target could not be queried, so that only the job table was checked.
 pub(crate) fn target_unavailable(reason: &str) -> Finding {
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::OverlappingJobs,
         OBJECT,
         format!("peer's meta tables on the target could not be checked: {reason}"),

@@ -41,14 +41,7 @@ pub(in crate::mysql) async fn connect_checked(
             let expected = format!("a login as `{}`", endpoint.user);
             let found = error.message();
             let fix = error.fix();
-            findings.push(Finding::bad(
-                Severity::Fail,
-                ErrorCode::DatabaseLogin,
-                object,
-                found,
-                expected,
-                fix,
-            ));
+            findings.push(Finding::fail(ErrorCode::DatabaseLogin, object, found, expected, fix));
             return None;
         }
     };
@@ -100,8 +93,7 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
         "set tls = \"required\" under [{}] in the job; the server must support TLS",
         section(side)
     );
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::UnencryptedConnection,
         object,
         "not encrypted",
@@ -116,8 +108,7 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
     let object = format!("identity of the {side}");
     Some(match session.identity()? {
         Identity::Proven => Finding::ok(ErrorCode::ServerIdentity, object, "verified by its certificate"),
-        Identity::Unproven { certificate, secret } => Finding::bad(
-            Severity::Warn,
+        Identity::Unproven { certificate, secret } => Finding::warn(
             ErrorCode::ServerIdentity,
             object,
             "not verified: after a restart the server will ask for the actual password, which peer will not send",
@@ -143,8 +134,7 @@ pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Find
         None => "",
     };
     match &endpoint.password {
-        Secret::Text(text) if !text.is_empty() => Finding::bad(
-            Severity::Warn,
+        Secret::Text(text) if !text.is_empty() => Finding::warn(
             ErrorCode::PasswordInJob,
             object,
             "in plain text in the job, and every peer stores a copy of the job",
@@ -157,8 +147,7 @@ pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Find
                 if section(side) == "sink" { " --use write" } else { "" }
             ),
         ),
-        Secret::Text(_) => Finding::bad(
-            Severity::Warn,
+        Secret::Text(_) => Finding::warn(
             ErrorCode::PasswordInJob,
             object,
             format!("`{}` has no password", endpoint.user),
@@ -181,8 +170,7 @@ pub(in crate::mysql) async fn check_version(side: &str, session: &mut Session) -
 
 fn unsupported(side: &str, version: &str) -> Finding {
     let fix = "upgrade the server; or replicate it to a server of a supported version, and point the job at that replica";
-    Finding::bad(
-        Severity::Fail,
+    Finding::fail(
         ErrorCode::ServerVersion,
         format!("version of {side}"),
         version,
@@ -207,8 +195,7 @@ pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSp
     }
     let missing = missing.join(", ");
     let fix = grant(&missing, "*.*", grants);
-    Finding::bad(
-        Severity::Fail,
+    Finding::fail(
         ErrorCode::SourcePrivileges,
         object,
         format!("no {missing}"),
@@ -284,14 +271,7 @@ pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> 
         "the privileges {}; otherwise a schema change stops the job",
         DEFINITION_PRIVILEGES.join(", ")
     );
-    Finding::bad(
-        Severity::Warn,
-        ErrorCode::TargetPrivileges,
-        object,
-        format!("no {missing}"),
-        expected,
-        fix,
-    )
+    Finding::warn(ErrorCode::TargetPrivileges, object, format!("no {missing}"), expected, fix)
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.
@@ -316,14 +296,13 @@ pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix:
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
         other => (other.message(), "a successful response".to_owned()),
     };
-    Finding::bad(Severity::Fail, id, object, found, expected, fix)
+    Finding::fail(id, object, found, expected, fix)
 }
 
 /// Handles the outcome of a check that needs extra privileges: a refusal by the server becomes a warning instead of an error.
 pub(super) fn tolerate_denied((id, object): CheckName, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
     match outcome {
-        Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![Finding::bad(
-            Severity::Warn,
+        Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![Finding::warn(
             id,
             object,
             redactable!("the check could not be run: {}", error.message()),

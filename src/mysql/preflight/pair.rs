@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::apply::concurrent::is_newest_column;
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::{ServerFacts, SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
@@ -73,8 +73,7 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
     let object = "source and target";
     if source_uuid == target_uuid {
         let found = format!("the same server, {source_uuid}");
-        return Finding::bad(
-            Severity::Fail,
+        return Finding::fail(
             ErrorCode::SameServer,
             object,
             found,
@@ -92,8 +91,7 @@ pub(in crate::mysql) fn check_endpoints(spec: &JobSpec) -> Finding {
     let object = "endpoints of source and target";
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);
-        return Finding::bad(
-            Severity::Fail,
+        return Finding::fail(
             ErrorCode::SameAddress,
             object,
             found,
@@ -113,8 +111,7 @@ fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Find
             format!("{} and {}", source.id, target.id),
         );
     }
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::DuplicateServerId,
         object,
         format!("both {}", source.id),
@@ -135,9 +132,7 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
         source_step == target_step && source_offset != target_offset && source_offset.max(target_offset) <= source_step;
     let mut definitions = source.tables.iter().filter_map(|table| table.definition.as_ref());
     (!are_apart && definitions.any(|sql| sql.contains(" AUTO_INCREMENT"))).then(|| {
-        Finding::bad(
-            Severity::Warn,
-            ErrorCode::KeyCollisionRisk,
+        Finding::warn(ErrorCode::KeyCollisionRisk,
             "auto_increment of source and target",
             format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
             "the same increment and different offsets: otherwise both sites may generate the same key for different rows",
@@ -158,8 +153,7 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
             .map(|table| table.source.to_string())
             .collect();
         (!names.is_empty()).then(|| {
-            Finding::bad(
-                Severity::Warn,
+            Finding::warn(
                 ErrorCode::UnresolvableConflicts,
                 object,
                 abbreviated_list(&names),
@@ -205,8 +199,7 @@ fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
             format!("{} to {}", source.version, target.version),
         );
     }
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::TargetOlderThanSource,
         object,
         format!("{} to {}, which is older", source.version, target.version),
@@ -220,8 +213,7 @@ fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> 
     if target.max_allowed_packet >= source.max_allowed_packet {
         return Finding::ok(ErrorCode::TargetPacketSize, object, target.max_allowed_packet.to_string());
     }
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::TargetPacketSize,
         object,
         target.max_allowed_packet.to_string(),
@@ -247,8 +239,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     }
     let clashing: Vec<String> = folded.values().filter(|names| names.len() > 1).flatten().cloned().collect();
     if there != 0 && !clashing.is_empty() {
-        return Finding::bad(
-            Severity::Fail,
+        return Finding::fail(
             ErrorCode::NameCaseMismatch,
             object,
             format!("{found}, where {} refer to the same table", list(&clashing)),
@@ -263,8 +254,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     if !has_upper {
         return same(format!("{found}; every name is in lower case"));
     }
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::NameCaseMismatch,
         object,
         found,
@@ -314,8 +304,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
             )
         })
         .collect();
-    Ok(Finding::bad(
-        Severity::Fail,
+    Ok(Finding::fail(
         ErrorCode::MissingCollation,
         object,
         format!("the target does not support {}", list(&texts)),
@@ -336,14 +325,7 @@ fn check_json(source: &SourceFacts, target: Flavor) -> Option<Finding> {
         let found = format!("{target} has no JSON type for {}", list(&columns));
         let expected = "column types that both servers support";
         let fix = "exclude these tables, or change the columns to LONGTEXT on the source";
-        Finding::bad(
-            Severity::Fail,
-            ErrorCode::DefinitionRejected,
-            "JSON columns",
-            found,
-            expected,
-            fix,
-        )
+        Finding::fail(ErrorCode::DefinitionRejected, "JSON columns", found, expected, fix)
     })
 }
 
@@ -377,8 +359,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
         .iter()
         .map(|(schema, wanted)| format!("ALTER DATABASE {} COLLATE {wanted}", quote::identifier(schema)))
         .collect();
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::SchemaCollation,
         object,
         list(&found),
@@ -405,8 +386,7 @@ async fn check_zone(session: &mut Session, source: &ServerFacts, target: &Server
     if zone == "SYSTEM" || source.steady_offset.is_some() || session.first::<bool>(sql).await? == Some(true) {
         return Ok(Finding::ok(ErrorCode::TargetTimeZone, object, found));
     }
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::TargetTimeZone,
         object,
         format!("{zone} on the source, which the target does not know"),
@@ -423,6 +403,7 @@ fn offset(minutes: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::finding::Severity;
     use crate::core::check::report::TableFacts;
     use crate::core::table::schema::TableName;
 

@@ -161,14 +161,7 @@ fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionFor
         "MySQL GTIDs from the start of the job, which are required for {}",
         features.join(" and ")
     );
-    Finding::bad(
-        Severity::Fail,
-        ErrorCode::GtidMode,
-        object,
-        format!("{found}, on {flavor}"),
-        expected,
-        fix,
-    )
+    Finding::fail(ErrorCode::GtidMode, object, format!("{found}, on {flavor}"), expected, fix)
 }
 
 /// Returns a global variable as text; `None` if the server does not have it.

@@ -1,6 +1,6 @@
 //! Checks whether another replica already uses the server ID or UUID with which the job would read the source's binlog.
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::ReplicaIds;
 use crate::core::error_code::ErrorCode;
 use crate::mysql::error::Error;
@@ -31,8 +31,7 @@ pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: boo
                 "the job's own binlog reader is connected as a replica",
             )]);
         }
-        return Ok(vec![Finding::bad(
-            Severity::Fail,
+        return Ok(vec![Finding::fail(
             id,
             object,
             format!("a replica already uses the UUID {uuid}, which the job would use to read the binary log"),
@@ -49,8 +48,7 @@ pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: boo
             format!("none uses the job's server_id {server_id}"),
         )]);
     };
-    Ok(vec![Finding::bad(
-        Severity::Warn,
+    Ok(vec![Finding::warn(
         id,
         object,
         format!(

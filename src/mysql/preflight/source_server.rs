@@ -43,8 +43,7 @@ const RETENTION_MIN_S: u64 = 12 * 3600;
 pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Error> {
     let object = "server_id of the source";
     Ok(match global_number(session, "server_id").await?.unwrap_or(0) {
-        0 => Finding::bad(
-            Severity::Fail,
+        0 => Finding::fail(
             ErrorCode::SourceServerId,
             object,
             "0",
@@ -167,8 +166,7 @@ pub(super) async fn check_start(
                 None => format!("no file {}: it was purged or never existed", position.file),
             };
             let name = |file: Option<&(String, u64)>| file.map_or_else(String::new, |(name, _)| name.clone());
-            Ok(vec![Finding::bad(
-                Severity::Fail,
+            Ok(vec![Finding::fail(
                 START.0,
                 object,
                 found,
@@ -188,8 +186,7 @@ async fn check_set(session: &mut Session, object: &str, set: &TransactionSet) ->
         .await?
         .subtract(&set);
     if !purged.is_empty() {
-        return Ok(Finding::bad(
-            Severity::Fail,
+        return Ok(Finding::fail(
             START.0,
             object,
             format!("the binary log for {purged} has been purged"),
@@ -221,8 +218,7 @@ pub(super) async fn check_prepared(session: &mut Session) -> Result<Vec<Finding>
         Some(Xid::from_recover(*format, *global_bytes, data)?.to_string())
     };
     let found: Vec<String> = rows.iter().filter_map(xid).collect();
-    Ok(vec![Finding::bad(
-        Severity::Warn,
+    Ok(vec![Finding::warn(
         PREPARED.0,
         object,
         list(&found),

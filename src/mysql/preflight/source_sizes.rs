@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
@@ -71,8 +71,7 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
         .collect();
     let of_large = found.usable.iter().filter(|table| large.contains_key(&table.source));
     let fix = of_large.map(|table| add_key(&table.source, &table.columns));
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::KeylessTableTooLarge,
         object,
         list(&texts),
@@ -118,8 +117,7 @@ fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
         ),
         None => "wait for the purge to catch up, since no transaction is open; see SHOW ENGINE INNODB STATUS".to_owned(),
     };
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::SourcePurgeBacklog,
         object,
         found,
@@ -131,6 +129,7 @@ fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::finding::Severity;
 
     #[test]
     fn long_undo_history_warns_only_before_copy() {

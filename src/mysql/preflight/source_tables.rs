@@ -139,8 +139,7 @@ async fn check_unmatched_rules(
         {
             let object = format!("tables {which} of the source");
             let found = "none that the account can see";
-            findings.push(Finding::bad(
-                Severity::Fail,
+            findings.push(Finding::fail(
                 ErrorCode::NoTableSelected,
                 object,
                 found,
@@ -163,8 +162,7 @@ async fn check_unmatched_rules(
             None => "check the name. If the name is correct, the job replicates the table once the table is created".to_owned(),
         };
         let found = "no matching table (either none exists yet, or all matching tables are excluded)";
-        findings.push(Finding::bad(
-            Severity::Warn,
+        findings.push(Finding::warn(
             ErrorCode::NoTableSelected,
             format!("tables {which} of the source"),
             found,
@@ -178,8 +176,7 @@ async fn check_unmatched_rules(
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
 fn other_engine(table: &TableSchema) -> Option<Finding> {
     let engine = engine(&table.create_sql).filter(|engine| *engine != "InnoDB")?;
-    Some(Finding::bad(
-        Severity::Warn,
+    Some(Finding::warn(
         ErrorCode::SourceEngine,
         format!("table {} of the source", table.name),
         format!(
@@ -216,14 +213,7 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
         );
         let expected = "definitions that the server prints exactly";
         let fix = "if the `?` represents an emoji, create the table on the target before the job starts";
-        Finding::bad(
-            Severity::Warn,
-            ErrorCode::SourceTable,
-            "definitions of the source",
-            found,
-            expected,
-            fix,
-        )
+        Finding::warn(ErrorCode::SourceTable, "definitions of the source", found, expected, fix)
     })
 }
 
@@ -231,8 +221,7 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
 /// topic.
 fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
     let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
-    Some(Finding::bad(
-        Severity::Warn,
+    Some(Finding::warn(
         ErrorCode::CascadesToKafka,
         format!("table {} of the source", table.name),
         format!(
@@ -334,7 +323,7 @@ fn keyless(name: &TableName, columns: &[Column], object: String) -> Finding {
     let fix = format!("{}; -- {ADD_KEY_NOTE}", add_key(name, columns));
     let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
         copy cannot be resumed";
-    Finding::bad(Severity::Warn, ErrorCode::SourceTable, object, "no key", expected, fix).into_advice()
+    Finding::warn(ErrorCode::SourceTable, object, "no key", expected, fix).into_advice()
 }
 
 /// Checks for the LOCK TABLES privilege, which is needed to copy a keyless table that keeps changing.
@@ -350,8 +339,7 @@ pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
         return Finding::ok(ErrorCode::LockTablesPrivilege, object, "granted, or not needed");
     };
     let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::LockTablesPrivilege,
         object,
         format!("not granted for these tables without a key: {}", list(&names)),
@@ -401,8 +389,7 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
             .into_advice(),
         }]);
     }
-    Ok(vec![Finding::bad(
-        Severity::Warn,
+    Ok(vec![Finding::warn(
         ErrorCode::SourceTriggersAndEvents,
         object,
         list(&found),
@@ -429,14 +416,7 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
         .map(|(child, parent)| format!("{child} refers to {parent}"))
         .collect();
     let expected = "parent tables in the job: otherwise rows on the target may refer to missing parent rows";
-    Finding::bad(
-        Severity::Warn,
-        ErrorCode::ParentTableNotInJob,
-        object,
-        list(&found),
-        expected,
-        fix,
-    )
+    Finding::warn(ErrorCode::ParentTableNotInJob, object, list(&found), expected, fix)
 }
 
 /// Reports missing privileges that may hide tables from the job's patterns.
@@ -469,8 +449,7 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
         ));
     }
     let names: Vec<String> = left.iter().map(ToString::to_string).collect();
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::OnlineDdlTables,
         object,
         format!("{}: matched by a pattern of the job, but not replicated", list(&names)),
@@ -487,8 +466,7 @@ pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
     if tables.placed.is_empty() {
         return Finding::ok(ErrorCode::TableLocation, object, "in the server's data directory");
     }
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::TableLocation,
         object,
         format!("{} with DATA DIRECTORY", list(&tables.placed)),

@@ -7,7 +7,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
 use crate::core::table::definition;
 use crate::core::table::schema::{ColumnKind, TableSchema};
@@ -43,8 +43,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
                 _ => expression.to_owned(),
             };
             if let Some(code) = warning(session, table, &value).await? {
-                findings.push(Finding::bad(
-                    Severity::Warn,
+                findings.push(Finding::warn(
                     ErrorCode::GeneratedColumnFails,
                     format!("generated column `{}` of {}", column.name, table.name),
                     format!("rows for which computing the column raises a warning ({code})"),
@@ -71,8 +70,7 @@ async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<O
     };
     let found = global(session, "binlog_row_image").await?.unwrap_or_default();
     Ok((found != "FULL").then(|| {
-        Finding::bad(
-            Severity::Fail,
+        Finding::fail(
             ErrorCode::PlainColumnsNeedFullRows,
             format!("plain_columns of {}", table.name),
             format!("binlog_row_image = {found} on the source"),

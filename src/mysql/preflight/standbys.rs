@@ -43,14 +43,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
         let object = format!("standby {}", address(server));
         findings.push(match verdict {
             Ok(()) => Finding::ok(ErrorCode::UnfitStandby, object, "the job can fail over to this server"),
-            Err((found, fix)) => Finding::bad(
-                Severity::Warn,
-                ErrorCode::UnfitStandby,
-                object,
-                found,
-                "a replica that can take over",
-                fix,
-            ),
+            Err((found, fix)) => Finding::warn(ErrorCode::UnfitStandby, object, found, "a replica that can take over", fix),
         });
     }
     findings

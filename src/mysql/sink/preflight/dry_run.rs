@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
@@ -81,8 +81,7 @@ fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -
         .map(|refused| refusal(refused, &schemas[refused.at].name))
         .collect();
     if answers.untried > 0 {
-        findings.push(Finding::bad(
-            Severity::Warn,
+        findings.push(Finding::warn(
             ErrorCode::DefinitionsNotTried,
             OBJECT,
             format!(
@@ -115,8 +114,7 @@ fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
         found = found.map(|found| format!("{found} (and {} similar tables)", refused.others));
     }
     let object = format!("test creation of table {name} on the target");
-    Finding::bad(
-        Severity::Fail,
+    Finding::fail(
         ErrorCode::DefinitionRejected,
         object,
         found,
@@ -133,8 +131,7 @@ fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
     };
     let expected = "a test of each definition, by creating and dropping an empty table: otherwise the job may fail when it \
                     starts";
-    Finding::bad(
-        Severity::Warn,
+    Finding::warn(
         ErrorCode::DefinitionsNotTried,
         OBJECT,
         redactable!("not tested: {}", error.message()),
@@ -203,8 +200,7 @@ fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
         };
         (!names.is_empty()).then(|| {
             let object = format!("privilege {privilege} on the target");
-            Finding::bad(
-                Severity::Fail,
+            Finding::fail(
                 ErrorCode::CreateTablePrivilege,
                 object,
                 format!("{found} {}", list(&names)),
@@ -245,8 +241,7 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
                 .filter(|(name, ..)| names.iter().any(|own| own.to_lowercase() == name.to_lowercase()))
             {
                 let word = if kind == "CHECK" { "CHECK" } else { "FOREIGN KEY" };
-                findings.push(Finding::bad(
-                    Severity::Fail,
+                findings.push(Finding::fail(
                     ErrorCode::ConstraintNameTaken,
                     format!("constraint `{name}` of {}", table.target),
                     format!("table {schema}.{other} on the target has a constraint with the same name"),
@@ -290,8 +285,7 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     if !checks.is_empty() {
-        findings.push(Finding::bad(
-            Severity::Warn,
+        findings.push(Finding::warn(
             ErrorCode::TimestampCheckNotEnforced,
             "CHECK constraints on TIMESTAMP columns",
             format!(
@@ -304,8 +298,7 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
         ));
     }
     if !columns.is_empty() {
-        findings.push(Finding::bad(
-            Severity::Warn,
+        findings.push(Finding::warn(
             ErrorCode::GeneratedFromTimestamp,
             "columns generated from a TIMESTAMP",
             list(&columns),

@@ -11,7 +11,7 @@ mod target_tables;
 use std::collections::BTreeSet;
 
 use crate::core::check::circular::{self, rings_with};
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::{CheckReport, CheckRequest, SourceFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
@@ -179,8 +179,7 @@ async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &S
             found,
             expected,
             fix,
-        }) => Ok(Some(Finding::bad(
-            Severity::Fail,
+        }) => Ok(Some(Finding::fail(
             ErrorCode::IncompleteCascade,
             object,
             found,
@@ -193,8 +192,7 @@ async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &S
 
 fn left_out(source: &SourceFacts) -> Option<Finding> {
     (source.left_out > 0).then(|| {
-        Finding::bad(
-            Severity::Warn,
+        Finding::warn(
             ErrorCode::TablesNotChecked,
             "tables on the target",
             format!("{} of the job's tables were not checked", source.left_out),

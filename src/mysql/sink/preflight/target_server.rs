@@ -35,8 +35,7 @@ pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Re
         "{}; -- or point the endpoint at the writable server",
         fix.trim_end_matches(';')
     );
-    Ok(Finding::bad(
-        Severity::Fail,
+    Ok(Finding::fail(
         ErrorCode::TargetReadOnly,
         object,
         found,
@@ -54,8 +53,7 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Findin
         findings.push(if found == 1 {
             Finding::ok(ErrorCode::TargetDurability, object, "1")
         } else {
-            Finding::bad(
-                Severity::Warn,
+            Finding::warn(
                 ErrorCode::TargetDurability,
                 object,
                 found.to_string(),
@@ -76,8 +74,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     let is_replica = |row: &&mysql_async::Row| row.get::<Option<String>, _>("User").flatten().as_deref() == Some("system user");
     let threads = rows.iter().filter(is_replica).count();
     if threads > 0 {
-        return Ok(Finding::bad(
-            Severity::Warn,
+        return Ok(Finding::warn(
             ErrorCode::TargetIsReplica,
             object,
             format!("the target replicates from another server, with {threads} threads"),
@@ -117,7 +114,7 @@ pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Findin
                 "log_bin" => "ON: otherwise nothing can replicate from the target, including the old source after a switch",
                 _ => "ON: otherwise a job that reads the target, such as a failback job, cannot follow a failover",
             };
-            Finding::bad(Severity::Warn, ErrorCode::TargetBinlog, object, found, expected, fix).into_advice()
+            Finding::warn(ErrorCode::TargetBinlog, object, found, expected, fix).into_advice()
         });
     }
     Ok(findings)
@@ -160,8 +157,7 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
         .collect();
     let expected = "no enabled events, because the same events run on the source, and the replicated rows would conflict with \
         the rows that the target's events write";
-    Ok(vec![Finding::bad(
-        Severity::Warn,
+    Ok(vec![Finding::warn(
         ErrorCode::TargetEvents,
         object,
         found,

@@ -1,7 +1,7 @@
 //! Checks the sessions that the job's previous owner left on the target. A peer that takes the job over kills them first
 //! (PROCESSLIST, KILL), which needs no privilege if they belong to the same account.
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::mysql::error::Error;
@@ -33,8 +33,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
             format!("{found}, which this account can kill"),
         ));
     }
-    Ok(Finding::bad(
-        Severity::Warn,
+    Ok(Finding::warn(
         ErrorCode::ForeignSessions,
         object,
         found,

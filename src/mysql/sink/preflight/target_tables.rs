@@ -109,8 +109,7 @@ async fn check_table(
     }
     let away = move_aside(name);
     if !different.is_empty() {
-        return Ok(Finding::bad(
-            Severity::Fail,
+        return Ok(Finding::fail(
             ErrorCode::TargetTable,
             object,
             list(&different),
@@ -134,14 +133,7 @@ async fn check_table(
                 let found = "existing rows and no key";
                 let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
                 let fix = format!("{away}; -- or give the source's table a primary key");
-                return Ok(Finding::bad(
-                    Severity::Fail,
-                    ErrorCode::TargetTable,
-                    object,
-                    found,
-                    expected,
-                    fix,
-                ));
+                return Ok(Finding::fail(ErrorCode::TargetTable, object, found, expected, fix));
             }
             ExistingTable::Merge => {
                 return data_loss_warning(
@@ -153,8 +145,7 @@ async fn check_table(
                 .await;
             }
         }
-        return Ok(Finding::bad(
-            Severity::Fail,
+        return Ok(Finding::fail(
             ErrorCode::TargetTable,
             object,
             "existing rows",
@@ -184,14 +175,7 @@ async fn data_loss_warning(session: &mut Session, name: &TableName, object: Stri
     let found = format!("{rows} existing rows: {consequence} (existing_table)");
     let fix = format!("first save any rows that you need: {}", move_aside(name));
     let expected = "only rows that are no longer needed";
-    Ok(Finding::bad(
-        Severity::Warn,
-        ErrorCode::TargetTable,
-        object,
-        found,
-        expected,
-        fix,
-    ))
+    Ok(Finding::warn(ErrorCode::TargetTable, object, found, expected, fix))
 }
 
 /// Adjusts a finding for a table that the job already writes to. Such a table may have a different definition, because it is
@@ -327,8 +311,7 @@ async fn check_children(session: &mut Session, present: &[&TableName], grants: &
         return Ok(vec![Finding::ok(ErrorCode::ExternalForeignKeys, object, found)]);
     }
     let names: Vec<String> = found.iter().map(|(schema, table)| format!("{schema}.{table}")).collect();
-    Ok(vec![Finding::bad(
-        Severity::Warn,
+    Ok(vec![Finding::warn(
         ErrorCode::ExternalForeignKeys,
         object,
         format!("{} refer to tables of the job", list(&names)),
