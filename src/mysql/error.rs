@@ -286,6 +286,21 @@ impl MismatchedRow {
 }
 
 impl Error {
+    pub(crate) fn lost(address: impl Into<String>, reason: impl Display) -> Self {
+        Self::Lost {
+            address: address.into(),
+            reason: reason.to_string(),
+        }
+    }
+
+    pub(crate) fn timed_out(address: impl Into<String>, operation: &'static str, limit: Duration) -> Self {
+        Self::TimedOut {
+            address: address.into(),
+            operation,
+            limit,
+        }
+    }
+
     /// Wraps an error packet of the server. The message is marked as sensitive unless messages with this error number are known
     /// to contain no row values.
     pub fn server(address: String, operation: &'static str, code: u16, message: String) -> Self {

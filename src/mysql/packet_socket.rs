@@ -128,10 +128,7 @@ impl PacketSocket {
     }
 
     pub(super) fn lost(&self, reason: &str) -> Error {
-        Error::Lost {
-            address: self.address.clone(),
-            reason: reason.into(),
-        }
+        Error::lost(&self.address, reason)
     }
 
     async fn read_exact(&mut self, into: &mut [u8]) -> Result<(), Error> {

@@ -354,11 +354,7 @@ impl Session {
         match outcome {
             Ok(Ok(outcome)) => outcome.map_err(|error| self.explain(operation, error)),
             Ok(Err(_)) => Err(driver_panic(&self.address)),
-            Err(_) => Err(Error::TimedOut {
-                address: self.address.clone(),
-                operation,
-                limit,
-            }),
+            Err(_) => Err(Error::timed_out(&self.address, operation, limit)),
         }
     }
 
@@ -520,10 +516,7 @@ fn at_connect(error: Error) -> Error {
 
 /// Returns the error for a panic in the driver, which some malformed responses cause.
 fn driver_panic(address: &str) -> Error {
-    Error::Lost {
-        address: address.into(),
-        reason: "the server's answer is malformed".into(),
-    }
+    Error::lost(address, "the server's answer is malformed")
 }
 
 fn timed_out(address: &str) -> Error {
@@ -537,10 +530,7 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
     let address = address.to_owned();
     match error {
         mysql_async::Error::Server(error) => Error::server(address, operation, error.code, error.message),
-        mysql_async::Error::Io(error) => Error::Lost {
-            address,
-            reason: error.to_string(),
-        },
+        mysql_async::Error::Io(error) => Error::lost(address, error),
         mysql_async::Error::Driver(error @ (DriverError::FromValue { .. } | DriverError::FromRow { .. })) => {
             // The driver's Debug would show row data; its Display does not.
             Error::Unexpected {
@@ -549,14 +539,8 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
                 expected: "a row with different column types".into(),
             }
         }
-        mysql_async::Error::Driver(error) => Error::Lost {
-            address,
-            reason: error.to_string(),
-        },
-        other => Error::Lost {
-            address,
-            reason: other.to_string(),
-        },
+        mysql_async::Error::Driver(error) => Error::lost(address, error),
+        other => Error::lost(address, other),
     }
 }
 

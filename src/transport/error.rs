@@ -68,6 +68,13 @@ pub enum TransportError {
 }
 
 impl TransportError {
+    pub(crate) fn lost(addr: SocketAddr, reason: impl ToString) -> Self {
+        Self::Lost {
+            addr,
+            reason: reason.to_string(),
+        }
+    }
+
     pub fn from_connection(addr: SocketAddr, error: &quinn::ConnectionError) -> Self {
         use quinn::ConnectionError as Cause;
         let code = match error {

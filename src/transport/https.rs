@@ -122,10 +122,7 @@ impl ResolvesServerCert for HttpsCertificate {
 }
 
 fn issue_error(error: &dyn std::fmt::Display) -> KeyError {
-    KeyError::Make {
-        what: "HTTPS certificate",
-        reason: error.to_string(),
-    }
+    KeyError::cannot_create("HTTPS certificate", error)
 }
 
 fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyError> {

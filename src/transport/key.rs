@@ -95,6 +95,13 @@ pub enum KeyError {
 }
 
 impl KeyError {
+    pub(crate) fn cannot_create(what: &'static str, reason: impl ToString) -> Self {
+        Self::Make {
+            what,
+            reason: reason.to_string(),
+        }
+    }
+
     pub fn fault(&self) -> Fault {
         let object = |path: &Path| format!("key_file {}", path.display());
         let copy = "copy cluster.key from a cluster member, or create a key with `peer keygen`";
@@ -270,10 +277,7 @@ impl ClusterKey {
     /// # Errors
     /// [`KeyError::Make`] if the system provides no random numbers.
     pub fn generate() -> Result<Self, KeyError> {
-        let made = |error: rcgen::Error| KeyError::Make {
-            what: "cluster key",
-            reason: error.to_string(),
-        };
+        let made = |error: rcgen::Error| KeyError::cannot_create("cluster key", error);
         let signer = KeyPair::generate().map_err(made)?;
         let mut params = authority_params(1);
         // Give each cluster's CA a unique name, so that another cluster's certificate fails as "unknown issuer", not "bad
@@ -313,10 +317,7 @@ impl ClusterKey {
         let mut pem = format!("{CLUSTER_ID_LINE}{}\n{}", self.inner.cluster_id.0, self.certificates());
         for signer in &self.inner.signers {
             let issued = signer.issue(&format!("{PEER_KEY_PREFIX}{name}"), authority_params(0));
-            let (certificate, key) = issued.map_err(|error| KeyError::Make {
-                what: "peer key",
-                reason: error.to_string(),
-            })?;
+            let (certificate, key) = issued.map_err(|error| KeyError::cannot_create("peer key", error))?;
             pem.push_str(&certificate.pem());
             pem.push_str(&key.serialize_pem());
         }
@@ -503,10 +504,7 @@ impl ClusterKey {
     pub fn leaves(&self, node_id: &NodeId) -> Result<Vec<Leaf>, KeyError> {
         if !is_label(&node_id.0) {
             let reason = format!("node id is `{node_id}`, expected 1 to {NAME_BYTES_MAX} characters from a-z, 0-9 and -");
-            return Err(KeyError::Make {
-                what: "peer certificate",
-                reason,
-            });
+            return Err(KeyError::cannot_create("peer certificate", reason));
         }
         self.inner
             .signers
@@ -514,10 +512,9 @@ impl ClusterKey {
             .map(|signer| {
                 let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
                 let names = vec![format!("{node_id}{NAME_SUFFIX}")];
-                signer.leaf(&node_id.0, names, usages).map_err(|error| KeyError::Make {
-                    what: "peer certificate",
-                    reason: error.to_string(),
-                })
+                signer
+                    .leaf(&node_id.0, names, usages)
+                    .map_err(|error| KeyError::cannot_create("peer certificate", error))
             })
             .collect()
     }
@@ -536,10 +533,7 @@ impl ClusterKey {
             .last()
             .expect("a key without a signer is refused when it is made");
         let made = oldest.leaf("peer", names, usages);
-        made.map_err(|error| KeyError::Make {
-            what: "HTTPS certificate",
-            reason: error.to_string(),
-        })
+        made.map_err(|error| KeyError::cannot_create("HTTPS certificate", error))
     }
 
     fn newest_signer(&self) -> &KeyPair {

@@ -63,10 +63,7 @@ impl Links {
             .connect_with(client.clone(), addr, SERVER_NAME)
             .map_err(|error| match error {
                 quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
-                other => TransportError::Lost {
-                    addr,
-                    reason: other.to_string(),
-                },
+                other => TransportError::lost(addr, other),
             })?;
         let connection = connecting
             .await

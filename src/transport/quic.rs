@@ -118,10 +118,7 @@ pub fn configs(
     windows: Windows,
 ) -> Result<(quinn::ClientConfig, quinn::ServerConfig), KeyError> {
     let tls = tls::configs(key, node_id)?;
-    let no_suite = |_| KeyError::Make {
-        what: "TLS configuration",
-        reason: "no QUIC cipher suite".into(),
-    };
+    let no_suite = |_| KeyError::cannot_create("TLS configuration", "no QUIC cipher suite");
     let mut client = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls.client).map_err(no_suite)?));
     let server = QuicServerConfig::try_from(tls.server).map_err(no_suite)?;
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));

@@ -183,10 +183,7 @@ impl FrameSender {
             match self.stream.stopped().await {
                 Ok(_) => Ok(()),
                 Err(quinn::StoppedError::ConnectionLost(error)) => Err(TransportError::from_connection(addr, &error)),
-                Err(error) => Err(TransportError::Lost {
-                    addr,
-                    reason: error.to_string(),
-                }),
+                Err(error) => Err(TransportError::lost(addr, error)),
             }
         };
         let late = TransportError::TimedOut {
@@ -304,19 +301,13 @@ fn truncated(what: &'static str, found: usize, expected: usize) -> Step {
 fn read_error(addr: SocketAddr, error: ReadError) -> TransportError {
     match error {
         ReadError::ConnectionLost(error) => TransportError::from_connection(addr, &error),
-        other => TransportError::Lost {
-            addr,
-            reason: other.to_string(),
-        },
+        other => TransportError::lost(addr, other),
     }
 }
 
 fn write_error(addr: SocketAddr, error: WriteError) -> TransportError {
     match error {
         WriteError::ConnectionLost(error) => TransportError::from_connection(addr, &error),
-        other => TransportError::Lost {
-            addr,
-            reason: other.to_string(),
-        },
+        other => TransportError::lost(addr, other),
     }
 }

@@ -33,10 +33,7 @@ pub(crate) struct TlsConfigs {
 /// # Errors
 /// [`KeyError`] if the node ID or a CA cannot be used.
 pub(crate) fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, KeyError> {
-    let made = |reason: String| KeyError::Make {
-        what: "TLS configuration",
-        reason,
-    };
+    let made = |reason: String| KeyError::cannot_create("TLS configuration", reason);
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
     for authority in key.authorities() {

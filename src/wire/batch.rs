@@ -314,11 +314,7 @@ impl Body {
         let left = self.bytes.len() - self.at;
         let length = length as usize;
         if length > left {
-            return Err(WireError::Truncated {
-                what: "the rows of a batch",
-                found: left,
-                expected: length,
-            });
+            return Err(WireError::truncated("the rows of a batch", left, length));
         }
         let row = self.bytes.slice(self.at..self.at + length);
         self.at += length;
@@ -337,17 +333,17 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
         } => Item::Start {
             fingerprint: fingerprint
                 .parse()
-                .map_err(|error: PositionError| malformed("a fingerprint", &error))?,
-            catalog: serde_json::from_str(&catalog).map_err(|error| malformed("a catalog", &error))?,
+                .map_err(|error: PositionError| WireError::malformed("a fingerprint", error))?,
+            catalog: serde_json::from_str(&catalog).map_err(|error| WireError::malformed("a catalog", error))?,
             executed: TransactionSet::parse(&executed)
-                .map_err(|error| malformed("a GTID set", &error))?
+                .map_err(|error| WireError::malformed("a GTID set", error))?
                 .into(),
             source_uuid,
             copy: copy.into_iter().map(plan_of).collect(),
         },
         Head::Table { id, json } => Item::Table {
             id: SchemaId(id),
-            table: serde_json::from_str(&json).map_err(|error| malformed("a table", &error))?,
+            table: serde_json::from_str(&json).map_err(|error| WireError::malformed("a table", error))?,
         },
         Head::Txn(head) => Item::Txn(txn_of(head, None, body)?),
         Head::XaEnd(head, prepared) => Item::Txn(txn_of(head, Some(prepared), body)?),
@@ -359,7 +355,7 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             origin: origin_of(&origin)?,
             acknowledged: Some(
                 TransactionSet::parse(&acknowledged)
-                    .map_err(|error| malformed("the acknowledged transactions", &error))?
+                    .map_err(|error| WireError::malformed("the acknowledged transactions", error))?
                     .into(),
             ),
             ..txn_of(head, prepared, body)?
@@ -382,10 +378,10 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
         Head::Reset { table } => Item::Reset { table: SchemaId(table) },
         Head::Ddl { json, statement } => Item::Ddl(Box::new(Ddl {
             statement,
-            ..serde_json::from_str(&json).map_err(|error| malformed("a schema change", &error))?
+            ..serde_json::from_str(&json).map_err(|error| WireError::malformed("a schema change", error))?
         })),
         Head::Scope { json } => {
-            Item::Scope(serde_json::from_str(&json).map_err(|error| malformed("a change to the job's tables", &error))?)
+            Item::Scope(serde_json::from_str(&json).map_err(|error| WireError::malformed("a change to the job's tables", error))?)
         }
     })
 }
@@ -398,10 +394,7 @@ fn plan_of(head: PlanHead) -> CopyPlan {
 }
 
 fn origin_of(text: &str) -> Result<Origin, WireError> {
-    Origin::parse(text).ok_or_else(|| WireError::Malformed {
-        what: "the origin of a transaction",
-        reason: "not a list of servers".into(),
-    })
+    Origin::parse(text).ok_or_else(|| WireError::malformed("the origin of a transaction", "not a list of servers"))
 }
 
 fn txn_of(mut head: TxnHead, prepared: Option<GtidHead>, body: &mut Body) -> Result<TxnPart, WireError> {
@@ -411,7 +404,7 @@ fn txn_of(mut head: TxnHead, prepared: Option<GtidHead>, body: &mut Body) -> Res
         .map(GtidHead::into_gtid)
         .transpose()
         .and_then(|prepared| head.into_part(changes, prepared));
-    part.map_err(|error| malformed("a GTID", &error))
+    part.map_err(|error| WireError::malformed("a GTID", error))
 }
 
 fn change_of(head: ChangeHead, body: &mut Body) -> Result<Change, WireError> {
@@ -449,13 +442,6 @@ fn image_of(head: ImageHead, body: &mut Body) -> Result<PartialRow, WireError> {
         row: body.row(head.row)?,
         present: head.present.into(),
     })
-}
-
-fn malformed(what: &'static str, error: &dyn std::error::Error) -> WireError {
-    WireError::Malformed {
-        what,
-        reason: error.to_string(),
-    }
 }
 
 #[cfg(test)]

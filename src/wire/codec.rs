@@ -60,18 +60,11 @@ pub(crate) fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, Wir
 pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
     WireError::check_length("a message", bytes.len(), limit)?;
     let [codec, schema, rest @ ..] = bytes else {
-        return Err(WireError::Truncated {
-            what: "a message",
-            found: bytes.len(),
-            expected: PREFIX_BYTES,
-        });
+        return Err(WireError::truncated("a message", bytes.len(), PREFIX_BYTES));
     };
     WireError::check_version("codec", *codec, CODEC_ID)?;
     WireError::check_version("schema", *schema, SCHEMA_VERSION)?;
-    let (value, consumed) = bincode::decode_from_slice(rest, CONFIG).map_err(|error| WireError::Malformed {
-        what: "a message",
-        reason: error.to_string(),
-    })?;
+    let (value, consumed) = bincode::decode_from_slice(rest, CONFIG).map_err(|error| WireError::malformed("a message", error))?;
     Ok((value, consumed + PREFIX_BYTES))
 }
 

@@ -107,11 +107,7 @@ impl Compressor {
 /// panic.
 pub fn unpack(mut packed: Bytes) -> Result<Bytes, WireError> {
     match packed.first() {
-        None => Err(WireError::Truncated {
-            what: "a packed body",
-            found: 0,
-            expected: 1,
-        }),
+        None => Err(WireError::truncated("a packed body", 0, 1)),
         Some(&NONE) => Ok(packed.split_off(1)),
         Some(&(LZ4 | ZSTD)) => decompress(&packed).map(Bytes::from),
         Some(&found) => Err(WireError::Version {
@@ -124,11 +120,7 @@ pub fn unpack(mut packed: Bytes) -> Result<Bytes, WireError> {
 
 fn decompress(packed: &[u8]) -> Result<Vec<u8>, WireError> {
     let [codec, l0, l1, l2, l3, block @ ..] = packed else {
-        return Err(WireError::Truncated {
-            what: "a packed body",
-            found: packed.len(),
-            expected: HEADER_BYTES,
-        });
+        return Err(WireError::truncated("a packed body", packed.len(), HEADER_BYTES));
     };
     let original = u32::from_le_bytes([*l0, *l1, *l2, *l3]) as usize;
     WireError::check_length("an unpacked body", original, DATA_BYTES_MAX)?;
@@ -143,11 +135,7 @@ fn decompress(packed: &[u8]) -> Result<Vec<u8>, WireError> {
     };
     let found = found.map_err(|reason| WireError::Compressed { reason })?;
     if found != original {
-        return Err(WireError::Truncated {
-            what: "an unpacked body",
-            found,
-            expected: original,
-        });
+        return Err(WireError::truncated("an unpacked body", found, original));
     }
     Ok(body)
 }

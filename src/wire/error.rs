@@ -53,6 +53,17 @@ pub enum WireError {
 }
 
 impl WireError {
+    pub(crate) fn truncated(what: &'static str, found: usize, expected: usize) -> Self {
+        Self::Truncated { what, found, expected }
+    }
+
+    pub(crate) fn malformed(what: &'static str, reason: impl ToString) -> Self {
+        Self::Malformed {
+            what,
+            reason: reason.to_string(),
+        }
+    }
+
     pub(super) fn check_length(what: &'static str, found: usize, max: usize) -> Result<(), Self> {
         if found > max {
             return Err(Self::TooLong { what, found, max });

@@ -86,11 +86,7 @@ impl Frame {
     /// Any [`WireError`], including for trailing bytes.
     pub fn parse(mut bytes: Bytes) -> Result<Self, WireError> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
-            return Err(WireError::Truncated {
-                what: "a frame header",
-                found: bytes.len(),
-                expected: HEADER_BYTES,
-            });
+            return Err(WireError::truncated("a frame header", bytes.len(), HEADER_BYTES));
         };
         let header = Header::parse(header)?;
         header.frame(bytes.split_off(HEADER_BYTES))
@@ -128,11 +124,7 @@ impl Header {
     pub fn frame(&self, body: Bytes) -> Result<Frame, WireError> {
         let found = body.len();
         if found < self.body_bytes {
-            return Err(WireError::Truncated {
-                what: "a frame body",
-                found,
-                expected: self.body_bytes,
-            });
+            return Err(WireError::truncated("a frame body", found, self.body_bytes));
         }
         if found > self.body_bytes {
             return Err(WireError::Trailing {

@@ -146,11 +146,11 @@ fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> Acq
 async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
     timeout(TARGET_TIMEOUT, order).await.unwrap_or_else(|_| {
         let endpoint = sink.endpoint();
-        Err(Error::TimedOut {
-            address: format!("{}:{}", endpoint.host, endpoint.port),
-            operation: "run the command",
-            limit: TARGET_TIMEOUT,
-        }
+        Err(Error::timed_out(
+            format!("{}:{}", endpoint.host, endpoint.port),
+            "run the command",
+            TARGET_TIMEOUT,
+        )
         .fault())
     })
 }

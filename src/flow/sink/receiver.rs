@@ -170,10 +170,7 @@ fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Re
             source_now_us,
             doubt,
         } => {
-            let executed = TransactionSet::parse(&executed).map_err(|error| WireError::Malformed {
-                what: "a heartbeat",
-                reason: error.to_string(),
-            })?;
+            let executed = TransactionSet::parse(&executed).map_err(|error| WireError::malformed("a heartbeat", error))?;
             meter.set_cause(StallSource::SourceAddress, doubt.map(Json::into_inner));
             meter.heartbeat(executed, source_now_us);
             Ok(())

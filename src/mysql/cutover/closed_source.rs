@@ -69,10 +69,7 @@ pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mu
     let mut dump = open_dump(&server, flavor, reader).await?;
     let mut marks = reader.marks(flavor);
     let mut open = None;
-    let lost = || Error::Lost {
-        address: address(&server),
-        reason: "the binlog dump has ended".into(),
-    };
+    let lost = || Error::lost(address(&server), "the binlog dump has ended");
     loop {
         let (mark, event) = match timeout(SILENCE_MAX, dump.next()).await.map_err(|_| lost())?? {
             FeedItem::Event(event) => (marks.read(&event).map_err(|_| lost())?, event),

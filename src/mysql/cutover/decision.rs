@@ -45,10 +45,10 @@ impl<'a> LockedDecision<'a> {
     /// Takes the lock and reads the row. Creates the table if it is missing.
     pub(super) async fn lock(session: &'a mut Session, meta: &Meta, terms: &'a CutoverParams) -> Result<Self, Error> {
         if session.first::<Option<bool>>("SELECT GET_LOCK('peer-cutover', 2)").await? != Some(Some(true)) {
-            return Err(Error::Lost {
-                address: session.address().to_owned(),
-                reason: "another peer is running a switch on this server".into(),
-            });
+            return Err(Error::lost(
+                session.address(),
+                "another peer is running a switch on this server",
+            ));
         }
         let [super_read_only, offline] = ["super_read_only", "offline_mode"].map(|name| session.flavor().global_or_off(name));
         let sql = format!("SELECT @@GLOBAL.read_only + {super_read_only}, {offline}");

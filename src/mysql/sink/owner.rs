@@ -135,10 +135,10 @@ impl Owner {
     async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
         // Two connections to the same address may reach different servers.
         if session.server_uuid() != self.control.server_uuid() {
-            return Err(Error::Lost {
-                address: self.control.address().into(),
-                reason: "two connections reached different servers, so a switchover is in progress".into(),
-            });
+            return Err(Error::lost(
+                self.control.address(),
+                "two connections reached different servers, so a switchover is in progress",
+            ));
         }
         registered_session::register(&mut self.control, &self.meta, &self.job, self.epoch, session).await
     }

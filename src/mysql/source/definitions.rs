@@ -144,11 +144,11 @@ impl DefinitionReader {
                     return Ok(Definitions { tables, executed });
                 }
                 Ok(()) if Instant::now() >= deadline => {
-                    return Err(Error::TimedOut {
-                        address: session.address().to_owned(),
-                        operation: "waiting until no schema change is running on the job's tables",
-                        limit: WAIT_TIMEOUT,
-                    });
+                    return Err(Error::timed_out(
+                        session.address(),
+                        "waiting until no schema change is running on the job's tables",
+                        WAIT_TIMEOUT,
+                    ));
                 }
                 _ => sleep(DELAY).await,
             }

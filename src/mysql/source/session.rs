@@ -47,8 +47,8 @@ pub fn check_server(address: &str, found: &str, expected: &str) -> Result<(), Er
     if found == expected {
         return Ok(());
     }
-    Err(Error::Lost {
-        address: address.to_owned(),
-        reason: format!("the address now points to server {found} instead of {expected}"),
-    })
+    Err(Error::lost(
+        address,
+        format!("the address now points to server {found} instead of {expected}"),
+    ))
 }

@@ -175,12 +175,7 @@ pub(crate) async fn check_circular(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(Error::Unsuitable {
-                object: finding.object,
-                found: finding.found,
-                expected: finding.expected,
-                fix: finding.fix.to_string(),
-            });
+            return Err(Error::unsuitable(finding.fault()));
         }
         sleep(CHECK_INTERVAL).await;
     }

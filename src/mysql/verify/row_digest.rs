@@ -323,11 +323,11 @@ impl RowDigester {
     }
 
     fn yielded_too_long(&self) -> Error {
-        Error::TimedOut {
-            address: self.reader.address().to_owned(),
-            operation: "a verify query, which repeatedly yielded to other sessions that use the table",
-            limit: WAIT_TIMEOUT,
-        }
+        Error::timed_out(
+            self.reader.address(),
+            "a verify query, which repeatedly yielded to other sessions that use the table",
+            WAIT_TIMEOUT,
+        )
     }
 
     /// Runs a query, retrying whenever it has to yield to other users of the table. `select` is the query text after the `SELECT`

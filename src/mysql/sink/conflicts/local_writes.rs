@@ -145,11 +145,11 @@ impl LocalWrites {
             return Ok(());
         }
         let Some(following) = self.following.take_if(|_| is_read.is_ok()) else {
-            return Err(Error::TimedOut {
-                address: control.address().to_owned(),
-                operation: "the dump of its own binlog",
-                limit: LOCKED_WAIT_MAX,
-            });
+            return Err(Error::timed_out(
+                control.address(),
+                "the dump of its own binlog",
+                LOCKED_WAIT_MAX,
+            ));
         };
         let Err(error) = unwrap_join(following.await);
         Err(as_target_error(error))
@@ -324,10 +324,7 @@ fn as_target_error(error: FlowError) -> Error {
     {
         return *error;
     }
-    Error::Lost {
-        address: "the binlog of the target".into(),
-        reason,
-    }
+    Error::lost("the binlog of the target", reason)
 }
 
 /// The row versions read from the target's binlog so far.

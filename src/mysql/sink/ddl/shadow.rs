@@ -237,11 +237,11 @@ pub(super) async fn lock_schema(session: &mut Session, schema: &str, wait: Durat
         .first(format!("SELECT GET_LOCK({}, {})", lock_name(schema), wait.as_secs()))
         .await?;
     if taken.flatten() != Some(1) {
-        return Err(Error::TimedOut {
-            address: session.address().into(),
-            operation: "the request to lock the shadow schema, which other jobs normally hold for only milliseconds",
-            limit: wait,
-        });
+        return Err(Error::timed_out(
+            session.address(),
+            "the request to lock the shadow schema, which other jobs normally hold for only milliseconds",
+            wait,
+        ));
     }
     ensure_schema(session, schema, None).await?;
     let mark = format!(

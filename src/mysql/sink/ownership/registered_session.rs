@@ -99,11 +99,11 @@ pub(super) async fn kill_older(
         }
         if Instant::now() >= deadline {
             explain_blocked_commit(session, meta, job).await?;
-            return Err(Error::TimedOut {
-                address: session.address().into(),
-                operation: "the request to kill the previous owner's sessions",
-                limit: CLEAR_TIMEOUT,
-            });
+            return Err(Error::timed_out(
+                session.address(),
+                "the request to kill the previous owner's sessions",
+                CLEAR_TIMEOUT,
+            ));
         }
         sleep(CLEAR_DELAY).await;
     }

@@ -207,12 +207,7 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Err
     if finding.severity != Severity::Fail {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: finding.object,
-        found: finding.found,
-        expected: finding.expected,
-        fix: finding.fix.to_string(),
-    })
+    Err(Error::unsuitable(finding.fault()))
 }
 
 /// Drops a table if it exists. Other DDL statements carry their origin in a comment, but the server removes comments when it logs

@@ -166,11 +166,11 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(Error::TimedOut {
-                address: session.address().into(),
-                operation: "the request to kill the previous owner's schema change",
-                limit: CLEAR_TIMEOUT,
-            });
+            return Err(Error::timed_out(
+                session.address(),
+                "the request to kill the previous owner's schema change",
+                CLEAR_TIMEOUT,
+            ));
         }
         let holder: Option<Option<u64>> = control.first(format!("SELECT IS_USED_LOCK({name})")).await?;
         if let Some(conn_id) = holder.flatten() {

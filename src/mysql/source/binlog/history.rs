@@ -150,10 +150,10 @@ impl LoggedHistory<'_> {
     }
 
     fn not_found(&self, gtid: &TransactionId) -> Error {
-        Error::Lost {
-            address: address(self.database),
-            reason: format!("the binlog dump did not deliver transaction {gtid}"),
-        }
+        Error::lost(
+            address(self.database),
+            format!("the binlog dump did not deliver transaction {gtid}"),
+        )
     }
 }
 

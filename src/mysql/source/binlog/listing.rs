@@ -155,10 +155,10 @@ pub(super) async fn last_file_within(session: &mut Session, received: &Transacti
             });
         }
     }
-    Err(Error::Lost {
-        address: session.address().to_owned(),
-        reason: "the binary log no longer contains the job's position".to_owned(),
-    })
+    Err(Error::lost(
+        session.address(),
+        "the binary log no longer contains the job's position",
+    ))
 }
 
 /// Returns the first transaction at or after a binlog position.

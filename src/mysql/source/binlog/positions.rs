@@ -142,11 +142,11 @@ pub async fn require_visible(session: &mut Session, transactions: &TransactionSe
             return Ok(());
         }
     }
-    Err(Error::TimedOut {
-        address: session.address().to_owned(),
-        operation: "waiting for transactions that are already in the binlog stream to become visible",
-        limit: WAIT * WAITS_MAX,
-    })
+    Err(Error::timed_out(
+        session.address(),
+        "waiting for transactions that are already in the binlog stream to become visible",
+        WAIT * WAITS_MAX,
+    ))
 }
 
 async fn await_visible(session: &mut Session, transactions: &TransactionSet) -> Result<bool, Error> {

@@ -290,19 +290,16 @@ impl BinlogReader {
         self.has_events = true;
         match received {
             Ok(delivered) => delivered.map_err(explain),
-            Err(_) => Err(Error::TimedOut {
-                address: self.address.clone(),
-                operation: "no event or heartbeat in the binlog stream",
+            Err(_) => Err(Error::timed_out(
+                &self.address,
+                "no event or heartbeat in the binlog stream",
                 limit,
-            }),
+            )),
         }
     }
 
     fn lost(&self, reason: &str) -> Error {
-        Error::Lost {
-            address: self.address.clone(),
-            reason: format!("binlog stream: {reason}"),
-        }
+        Error::lost(&self.address, format!("binlog stream: {reason}"))
     }
 }
 
@@ -344,10 +341,12 @@ pub(crate) async fn open_dump_at(
         connection.dump(flavor, options.server_id, start).await?;
         Ok(connection)
     };
-    let late = |_| Error::TimedOut {
-        address: format!("{}:{}", database.host, database.port),
-        operation: "the binlog dump",
-        limit: FIRST_EVENT_TIMEOUT,
+    let late = |_| {
+        Error::timed_out(
+            format!("{}:{}", database.host, database.port),
+            "the binlog dump",
+            FIRST_EVENT_TIMEOUT,
+        )
     };
     timeout(FIRST_EVENT_TIMEOUT, opening).await.map_err(late)?.map_err(explain)
 }
@@ -361,10 +360,7 @@ pub(in crate::mysql::source) fn explain(error: Error) -> Error {
             code: SERVER_ENDED_DUMP,
             message,
             ..
-        } if server_message::is_duplicate_replica(&message) => Error::Lost {
-            address,
-            reason: message.to_string(),
-        },
+        } if server_message::is_duplicate_replica(&message) => Error::lost(address, message.to_string()),
         other => other,
     }
 }

@@ -191,12 +191,12 @@ impl ChunkReader {
             {
                 Ok(Some(row)) => break row.map(mysql_async::Row::unwrap),
                 Ok(None) if Instant::now() >= deadline => {
-                    return Err(Error::TimedOut {
-                        address: self.session.address().to_owned(),
-                        operation: "the search for the end of a chunk, which repeatedly yielded to other sessions using the \
+                    return Err(Error::timed_out(
+                        self.session.address(),
+                        "the search for the end of a chunk, which repeatedly yielded to other sessions using the \
                             table",
-                        limit: BOUND_TIMEOUT,
-                    });
+                        BOUND_TIMEOUT,
+                    ));
                 }
                 Ok(None) => {
                     rows = (rows / 2).max(1);
