@@ -134,10 +134,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     };
     let (status_in, status) = watch::channel(SourceStatus::default());
     let clock = own.me().clock().clone();
-    let job = JobId {
-        name: request.job,
-        incarnation: request.incarnation,
-    };
+    let job = JobId::new(request.job, request.incarnation);
     let table = own.jobs().clone();
     let guarded = spec.clone();
     let guard = Arc::new(move || GuardContext::new(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));

@@ -206,10 +206,7 @@ impl PeerContext {
         self.observed_lags.send_modify(|lags| {
             let lags = Arc::make_mut(lags);
             for (name, brief) in tasks.filter_map(|task| Some((task.job.clone(), task.brief.as_ref()?))) {
-                let job = JobId {
-                    name,
-                    incarnation: brief.incarnation,
-                };
+                let job = JobId::new(name, brief.incarnation);
                 if let Some(lag_ms) = brief.lag_ms {
                     lags.observe(job, brief.epoch, lag_ms, now_ms);
                 }

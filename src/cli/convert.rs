@@ -84,12 +84,9 @@ impl Convert {
             |found: &str, fix: &str| CommandError::local(&format!("position of DTLE's job `{}`", job.dtle_name), found, "", fix);
         if let StartPoint::File(_) = job.spec.source.start {
             let value = self.consul_value(&job.dtle_name, "BinlogFilePos").await?;
-            let place = value.split_once("//dtle//").and_then(|(file, offset)| {
-                Some(BinlogPosition {
-                    file: file.to_owned(),
-                    offset: offset.trim().parse().ok()?,
-                })
-            });
+            let place = value
+                .split_once("//dtle//")
+                .and_then(|(file, offset)| Some(BinlogPosition::new(file, offset.trim().parse().ok()?)));
             let place = place
                 .filter(|place| !place.file.is_empty())
                 .ok_or_else(|| refuse("Consul has no BinlogFilePos", "check --consul and the job's name"))?;

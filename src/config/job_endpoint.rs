@@ -291,10 +291,7 @@ fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Op
                 None
             }
         },
-        (None, Some(file), Some(position), None) => Some(StartPoint::File(BinlogPosition {
-            file: file.value,
-            offset: position.value,
-        })),
+        (None, Some(file), Some(position), None) => Some(StartPoint::File(BinlogPosition::new(file.value, position.value))),
         _ => {
             let expected = "{ gtid = … }, { file = …, position = … } or { time = … }";
             faults.value_at(

@@ -79,10 +79,9 @@ fn patterns(blocks: &[Section<'_, '_>]) -> usize {
 fn plain(rule: &TableRule) -> Option<TableName> {
     let is_plain = rule.filter.is_none() && rule.columns.is_empty() && rule.to.is_empty() && !rule.merge;
     match (&rule.which.schema, rule.which.table.as_ref()?) {
-        (NamePattern::Exact(schema), NamePattern::Exact(table)) if is_plain => Some(TableName {
-            schema: schema.clone(),
-            table: table.clone(),
-        }),
+        (NamePattern::Exact(schema), NamePattern::Exact(table)) if is_plain => {
+            Some(TableName::new(schema.clone(), table.clone()))
+        }
         _ => None,
     }
 }

@@ -35,6 +35,12 @@ pub struct JobId {
     pub incarnation: Incarnation,
 }
 
+impl JobId {
+    pub fn new(name: JobName, incarnation: Incarnation) -> Self {
+        Self { name, incarnation }
+    }
+}
+
 /// The fencing token for writes to the target. The fence row issues a higher epoch to each new owner
 /// (docs/algorithms/fenced-commit.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

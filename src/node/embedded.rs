@@ -93,8 +93,5 @@ impl EmbeddedPeer {
 }
 
 fn first_incarnation(spec: &JobSpec) -> JobId {
-    JobId {
-        name: spec.name.clone(),
-        incarnation: Incarnation(1),
-    }
+    JobId::new(spec.name.clone(), Incarnation(1))
 }

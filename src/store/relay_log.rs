@@ -58,12 +58,8 @@ impl RelayFolder {
     /// Returns the jobs that have a log here.
     pub fn jobs(&self) -> Vec<JobId> {
         let job = |file: &str| {
-            file.rsplit_once('.').and_then(|(name, number)| {
-                Some(JobId {
-                    name: JobName(name.to_owned()),
-                    incarnation: Incarnation(number.parse().ok()?),
-                })
-            })
+            file.rsplit_once('.')
+                .and_then(|(name, number)| Some(JobId::new(JobName(name.to_owned()), Incarnation(number.parse().ok()?))))
         };
         files(&self.path).filter_map(|file| job(file.file_name().to_str()?)).collect()
     }

@@ -84,10 +84,7 @@ impl TxnHead {
             is_first: self.is_first,
             is_last: self.is_last,
             commit_us: self.commit_us,
-            position: BinlogPosition {
-                file: self.file,
-                offset: self.offset,
-            },
+            position: BinlogPosition::new(self.file, self.offset),
             changes,
             prepared,
             origin: Origin::default(),

@@ -323,10 +323,7 @@ impl Driver<'_> {
     }
 
     fn job_id(&self) -> JobId {
-        JobId {
-            name: self.spec.name.clone(),
-            incarnation: self.state.incarnation,
-        }
+        JobId::new(self.spec.name.clone(), self.state.incarnation)
     }
 
     /// Checks that the target still has all transactions that were drained from the source. The target's address may now point to

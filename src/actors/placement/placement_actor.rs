@@ -108,10 +108,7 @@ impl PlacementState {
     fn apply_table(&mut self, table: &TableView) -> BTreeSet<JobId> {
         let mut ids = BTreeSet::new();
         for record in table.changed_since(&self.seen.0) {
-            let id = |incarnation| JobId {
-                name: record.name.clone(),
-                incarnation,
-            };
+            let id = |incarnation| JobId::new(record.name.clone(), incarnation);
             if record.is_alive() {
                 let node = self.args.me.node();
                 let nomination = self.nominations.entry(id(record.incarnation));

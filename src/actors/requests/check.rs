@@ -161,10 +161,7 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
     let table = peer.jobs().view();
     let known = table.get(&spec.name);
     let incarnation = known.map_or(1, |record| record.incarnation.0 + u64::from(!record.is_alive()));
-    let job = JobId {
-        name: spec.name.clone(),
-        incarnation: Incarnation(incarnation),
-    };
+    let job = JobId::new(spec.name.clone(), Incarnation(incarnation));
     ReplicaIds {
         server_id: server_id(peer.me().cluster_id(), &job, 0),
         uuid: replica_uuid(peer.me().cluster_id(), &job, 0),

@@ -222,10 +222,7 @@ async fn adopt(
         Some(record) if record.is_alive() => (record.incarnation, record.instance()),
         Some(tombstone) => (Incarnation(tombstone.incarnation.0 + 1), instance),
     };
-    let job = JobId {
-        name: spec.name.clone(),
-        incarnation,
-    };
+    let job = JobId::new(spec.name.clone(), incarnation);
     let adopted = adopt_in_target(peer, job, instance.clone(), &spec.sink.kind).await;
     let left = "nothing was submitted or adopted";
     let adopted = adopted.map_err(|error| target_error(&spec.name, &spec.sink.kind, left, ("submit", "--adopt"), error))?;

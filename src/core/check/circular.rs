@@ -487,10 +487,7 @@ impl PrecedingJobs {
 /// Guesses a job's tables without querying the source. The result has the tables named in the job's spec, the tables on its
 /// source that other jobs name as their targets, and one placeholder table per schema.
 fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<JobTableInfo> {
-    let any = |schema: &str, table: &str| TableName {
-        schema: schema.to_owned(),
-        table: table.to_owned(),
-    };
+    let any = |schema: &str, table: &str| TableName::new(schema, table);
     let name = |pattern: Option<&NamePattern>, otherwise: &str| match pattern {
         Some(NamePattern::Exact(name)) => name.clone(),
         _ => otherwise.to_owned(),

@@ -231,10 +231,7 @@ impl<'a> Cursor<'a> {
             let table = self.name()?;
             return Some(TableName { schema: first, table });
         }
-        (!self.default_schema.is_empty()).then(|| TableName {
-            schema: self.default_schema.to_owned(),
-            table: first,
-        })
+        (!self.default_schema.is_empty()).then(|| TableName::new(self.default_schema.to_owned(), first))
     }
 
     /// Parses `ALTER DATABASE`. If the name is omitted, the statement applies to the default schema.

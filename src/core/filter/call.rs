@@ -64,11 +64,7 @@ fn count(value: &Val<'_>) -> Option<i128> {
 }
 
 fn unsigned(value: i128) -> Val<'static> {
-    Val::Exact(Exact {
-        mantissa: value,
-        scale: 0,
-        is_unsigned: true,
-    })
+    Val::Exact(Exact::integer(value, true))
 }
 
 fn numeric_function(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'static> {

@@ -92,11 +92,7 @@ impl Truth {
 }
 
 pub(crate) fn integer(value: i128) -> Val<'static> {
-    Val::Exact(Exact {
-        mantissa: value,
-        scale: 0,
-        is_unsigned: false,
-    })
+    Val::Exact(Exact::integer(value, false))
 }
 
 pub(crate) fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
@@ -351,11 +347,7 @@ pub(crate) fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'stati
     };
     // On overflow the server raises an error, so leave the row to the server.
     match result.filter(|result| range.contains(result)) {
-        Some(mantissa) => Val::Exact(Exact {
-            mantissa,
-            scale: 0,
-            is_unsigned,
-        }),
+        Some(mantissa) => Val::Exact(Exact::integer(mantissa, is_unsigned)),
         None => Val::Unknown,
     }
 }
@@ -364,11 +356,7 @@ pub(crate) fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'stati
 pub(crate) fn exact(value: &Val<'_>) -> Option<Exact> {
     match value {
         Val::Exact(number) => Some(*number),
-        Val::Year(year) => Some(Exact {
-            mantissa: i128::from(*year),
-            scale: 0,
-            is_unsigned: true,
-        }),
+        Val::Year(year) => Some(Exact::integer(i128::from(*year), true)),
         _ => None,
     }
 }

@@ -21,6 +21,16 @@ pub struct Exact {
     pub is_unsigned: bool,
 }
 
+impl Exact {
+    pub(crate) fn integer(mantissa: i128, is_unsigned: bool) -> Self {
+        Self {
+            mantissa,
+            scale: 0,
+            is_unsigned,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Equal,

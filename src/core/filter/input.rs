@@ -254,13 +254,7 @@ impl Input {
     /// Decodes the input's value. A malformed value is left to the server, which rejects the constant.
     pub(crate) fn value<'a>(&'a self, raw: Option<&'a [u8]>) -> Val<'a> {
         let Some(raw) = raw else { return Val::Null };
-        let whole = |mantissa: i128, is_unsigned| {
-            Val::Exact(Exact {
-                mantissa,
-                scale: 0,
-                is_unsigned,
-            })
-        };
+        let whole = |mantissa: i128, is_unsigned| Val::Exact(Exact::integer(mantissa, is_unsigned));
         match &self.take {
             Extraction::Whole => {}
             Extraction::Member(_, number) => return whole(self.member(raw, *number).into(), false),

@@ -51,13 +51,7 @@ impl Parser {
     /// Parses the value that starts with `word`, an unquoted word that was just consumed.
     pub(crate) fn word_expression(&mut self, word: &str) -> Parse {
         let upper = word.to_ascii_uppercase();
-        let truth = |value| {
-            Expr::Number(Exact {
-                mantissa: value,
-                scale: 0,
-                is_unsigned: false,
-            })
-        };
+        let truth = |value| Expr::Number(Exact::integer(value, false));
         let next = self.tokens.get(self.at).map(|(_, token)| token);
         let is_call = next == Some(&FilterToken::Symbol("("));
         let is_before_text = matches!(next, Some(FilterToken::Text(_)));

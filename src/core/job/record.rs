@@ -339,10 +339,7 @@ pub struct JobRecord {
 
 impl JobRecord {
     pub fn job_id(&self) -> JobId {
-        JobId {
-            name: self.name.clone(),
-            incarnation: self.incarnation,
-        }
+        JobId::new(self.name.clone(), self.incarnation)
     }
 
     /// Whether the job exists. The record of a purged job remains as a tombstone.

@@ -115,10 +115,7 @@ impl FenceRecord {
     }
 
     pub(crate) fn job(&self) -> JobId {
-        JobId {
-            name: self.job.clone(),
-            incarnation: self.incarnation,
-        }
+        JobId::new(self.job.clone(), self.incarnation)
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

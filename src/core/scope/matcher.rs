@@ -60,10 +60,7 @@ impl<'p> Matcher<'p> {
     /// Returns the table if both its schema and its name are exact rather than patterns.
     pub(crate) fn exact(&self) -> Option<TableName> {
         match (&self.schema, &self.table) {
-            (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName {
-                schema: (*schema).to_owned(),
-                table: (*table).to_owned(),
-            }),
+            (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName::new((*schema).to_owned(), (*table).to_owned())),
             _ => None,
         }
     }
@@ -101,10 +98,10 @@ impl Groups<'_> {
                 filled
             }
         };
-        TableName {
-            schema: part(&to.schema, &name.schema, schema.or(table)),
-            table: part(&to.table, &name.table, table.or(schema)),
-        }
+        TableName::new(
+            part(&to.schema, &name.schema, schema.or(table)),
+            part(&to.table, &name.table, table.or(schema)),
+        )
     }
 }
 

@@ -128,6 +128,15 @@ pub struct BinlogPosition {
     pub offset: u64,
 }
 
+impl BinlogPosition {
+    pub fn new(file: impl Into<String>, offset: u64) -> Self {
+        Self {
+            file: file.into(),
+            offset,
+        }
+    }
+}
+
 /// Whether `a` is at or after `b` in the binlog. File suffixes are compared numerically, so `binlog.1000000` comes after
 /// `binlog.999999`.
 pub fn is_at_or_after(a: &BinlogPosition, b: &BinlogPosition) -> bool {

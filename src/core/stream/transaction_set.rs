@@ -123,10 +123,10 @@ impl SourceId {
     /// Converts a packed file-and-offset number to a binlog position. Returns `None` for the GTID forms.
     pub(crate) fn binlog_position(&self, number: u64) -> Option<BinlogPosition> {
         let Self::Log(name) = self else { return None };
-        Some(BinlogPosition {
-            file: format!("{name}.{:06}", number >> OFFSET_BITS),
-            offset: number & ((1 << OFFSET_BITS) - 1),
-        })
+        Some(BinlogPosition::new(
+            format!("{name}.{:06}", number >> OFFSET_BITS),
+            number & ((1 << OFFSET_BITS) - 1),
+        ))
     }
 }
 

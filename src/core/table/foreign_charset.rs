@@ -69,14 +69,8 @@ fn pairs(child: &TableSchema) -> Vec<Pair> {
         let (_, parent) = key.split_once(") REFERENCES ")?;
         let (first, rest) = parent.split_at(identifier_bytes(parent)?);
         let name = match rest.strip_prefix('.') {
-            Some(rest) => TableName {
-                schema: unquoted(first),
-                table: unquoted(&rest[..identifier_bytes(rest)?]),
-            },
-            None => TableName {
-                schema: child.name.schema.clone(),
-                table: unquoted(first),
-            },
+            Some(rest) => TableName::new(unquoted(first), unquoted(&rest[..identifier_bytes(rest)?])),
+            None => TableName::new(&child.name.schema, unquoted(first)),
         };
         let columns = listed_columns(key).into_iter().zip(listed_columns(parent));
         let pair = |(column, referred)| Pair {

@@ -221,10 +221,7 @@ fn names_in(table: &TableSchema) -> BTreeSet<TableName> {
         let is_qualified = tokens.get(at + 2) == Some(&SqlToken::Other('.'));
         Some(match is_qualified.then(|| name(at + 3)).flatten() {
             Some(table) => TableName { schema: first, table },
-            None => TableName {
-                schema: table.name.schema.clone(),
-                table: first,
-            },
+            None => TableName::new(&table.name.schema, first),
         })
     };
     let referenced = tokens.iter().enumerate().filter_map(referenced);

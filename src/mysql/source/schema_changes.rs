@@ -145,10 +145,7 @@ impl SchemaChanges {
 /// Parses the `Info` text of a rotate event, such as `binlog.000002;pos=4`.
 fn next_file(info: &[u8]) -> Option<BinlogPosition> {
     let (file, offset) = std::str::from_utf8(info).ok()?.split_once(";pos=")?;
-    Some(BinlogPosition {
-        file: file.to_owned(),
-        offset: offset.parse().ok()?,
-    })
+    Some(BinlogPosition::new(file, offset.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -142,10 +142,7 @@ impl<'a> Scratch<'a> {
 
     async fn create(&mut self, table: &TableSchema, at: usize, places: &TableGroups<'_>) -> Result<(), Error> {
         for (schema, parent) in definition::parents(&table.create_sql) {
-            let parent = TableName {
-                schema: schema.unwrap_or_else(|| table.name.schema.clone()),
-                table: parent,
-            };
+            let parent = TableName::new(schema.unwrap_or_else(|| table.name.schema.clone()), parent);
             if places.find(&parent).is_none() {
                 self.create_stub_parent(&parent).await?;
             }
@@ -199,17 +196,11 @@ impl<'a> Scratch<'a> {
     /// Returns the table's definition under a scratch name.
     fn moved(&self, table: &TableSchema, name: &str, parent: impl Fn(&TableName) -> String) -> Result<TableSchema, Error> {
         let parent = |schema: Option<&str>, parent_table: &str| {
-            parent(&TableName {
-                schema: schema.unwrap_or(&table.name.schema).to_owned(),
-                table: parent_table.to_owned(),
-            })
+            parent(&TableName::new(schema.unwrap_or(&table.name.schema).to_owned(), parent_table))
         };
         let create_sql = self.relocated(&table.create_sql, name, parent);
         Ok(TableSchema {
-            name: TableName {
-                schema: self.schema.clone(),
-                table: name.to_owned(),
-            },
+            name: TableName::new(&self.schema, name),
             // Keep a definition that cannot be parsed unchanged, so that `create` refuses it and quotes its text.
             create_sql: create_sql.unwrap_or_else(|| table.create_sql.clone()),
             ..table.clone()

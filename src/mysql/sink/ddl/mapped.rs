@@ -112,10 +112,7 @@ pub(super) fn renames(
     if !moving.iter().any(|(_, to)| is_taken(to)) {
         return moving;
     }
-    let between = |at: usize, to: &TableName| TableName {
-        schema: to.schema.clone(),
-        table: format!("peer_rename_{at}"),
-    };
+    let between = |at: usize, to: &TableName| TableName::new(&to.schema, format!("peer_rename_{at}"));
     let out = moving
         .iter()
         .enumerate()

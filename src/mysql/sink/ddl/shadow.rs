@@ -224,10 +224,7 @@ impl<'a> Shadows<'a> {
                     .into(),
             });
         }
-        Ok(TableName {
-            schema: self.schema.clone(),
-            table: of.table.clone(),
-        })
+        Ok(TableName::new(&self.schema, &of.table))
     }
 }
 

@@ -223,10 +223,7 @@ impl OwnershipStore for Ownership {
         );
         let rows: Vec<(u64, String)> = session.rows(sql).await?;
         session.close().await;
-        let id = |incarnation| JobId {
-            name: request.job.name.clone(),
-            incarnation: Incarnation(incarnation),
-        };
+        let id = |incarnation| JobId::new(request.job.name.clone(), Incarnation(incarnation));
         Ok(rows
             .into_iter()
             .map(|(incarnation, instance)| (id(incarnation), JobInstanceId(instance)))

@@ -160,10 +160,7 @@ async fn existing_tables(session: &mut Session, tables: &[TableFacts]) -> Result
             quote::text(schema)
         );
         let names = session.rows::<String>(sql).await?;
-        present.extend(names.into_iter().map(|table| TableName {
-            schema: schema.to_owned(),
-            table,
-        }));
+        present.extend(names.into_iter().map(|table| TableName::new(schema, table)));
     }
     Ok(present)
 }
@@ -171,10 +168,9 @@ async fn existing_tables(session: &mut Session, tables: &[TableFacts]) -> Result
 /// The parents of a table's foreign keys, on the target.
 fn parents(table: &TableFacts) -> impl Iterator<Item = TableName> + '_ {
     let found = table.definition.as_deref().map(definition::parents).unwrap_or_default();
-    found.into_iter().map(|(schema, parent)| TableName {
-        schema: schema.unwrap_or_else(|| table.target.schema.clone()),
-        table: parent,
-    })
+    found
+        .into_iter()
+        .map(|(schema, parent)| TableName::new(schema.unwrap_or_else(|| table.target.schema.clone()), parent))
 }
 
 /// Checks the privileges on the job's target schemas, because creating the trial tables tests only the privileges on the scratch

@@ -95,13 +95,7 @@ impl GeneratedZone {
         let offset = Some(self.offset()).filter(|offset| *offset != 0)?;
         let sign = if offset < 0 { '-' } else { '+' };
         let minutes = offset.abs();
-        let statement = |sql: String, operation| CheckedStatement {
-            sql,
-            expected: 0,
-            table: Arc::clone(table),
-            operation,
-            key: None,
-        };
+        let statement = |sql: String, operation| CheckedStatement::new(sql, 0, table, operation);
         let set = format!("SET SESSION time_zone = '{sign}{:02}:{:02}'", minutes / 60, minutes % 60);
         Some([
             statement(set, CHANGES_SETTINGS),

@@ -533,13 +533,7 @@ impl<'a> EventPacker<'a> {
         if self.events.is_empty() {
             return &mut self.statements;
         }
-        let events = CheckedStatement {
-            sql: binlog(&self.events),
-            expected: ANY_COUNT,
-            table: Arc::clone(self.of.sql.table()),
-            operation: "change of rows",
-            key: None,
-        };
+        let events = CheckedStatement::new(binlog(&self.events), ANY_COUNT, self.of.sql.table(), "change of rows");
         match self.of.zone().and_then(|zone| zone.frame(self.of.table())) {
             Some([set, reset]) => self.statements.extend([set, events, reset]),
             None => self.statements.push(events),

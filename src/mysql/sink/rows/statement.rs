@@ -63,6 +63,19 @@ pub struct CheckedStatement {
     pub key: Option<String>,
 }
 
+impl CheckedStatement {
+    /// Creates a statement that is not attributed to a single row.
+    pub(crate) fn new(sql: String, expected: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
+        Self {
+            sql,
+            expected,
+            table: Arc::clone(table),
+            operation,
+            key: None,
+        }
+    }
+}
+
 /// Builds the statements of one table. Created once for each table definition.
 #[derive(Clone, Debug)]
 pub struct TableSql {
@@ -269,13 +282,12 @@ impl TableSql {
     /// Returns a statement that locks one row per condition. Each condition must include the key. The row count check fails if a
     /// row is not found.
     pub(crate) fn require(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
-        locking(CheckedStatement {
-            sql: format!("{}{}", self.lock_images.head, conditions.join(" OR ")),
-            expected: conditions.len() as u64,
-            table: Arc::clone(&self.table),
+        locking(CheckedStatement::new(
+            format!("{}{}", self.lock_images.head, conditions.join(" OR ")),
+            conditions.len() as u64,
+            &self.table,
             operation,
-            key: None,
-        })
+        ))
     }
 
     /// Returns a statement that fails its row count check if any row matches one of the conditions. In a keyless table, it
@@ -289,13 +301,12 @@ impl TableSql {
                 format!("SELECT COUNT(*) INTO @peer_rows FROM (SELECT {columns} FROM {name} LIMIT {KEYLESS_ROWS_MAX}) t WHERE ")
             }
         };
-        locking(CheckedStatement {
-            sql: format!("{head}{}", conditions.join(" OR ")),
-            expected: 0,
-            table: Arc::clone(&self.table),
+        locking(CheckedStatement::new(
+            format!("{head}{}", conditions.join(" OR ")),
+            0,
+            &self.table,
             operation,
-            key: None,
-        })
+        ))
     }
 
     /// Rewrites folded updates as deletes and inserts if they may swap unique values, because every execution order of such

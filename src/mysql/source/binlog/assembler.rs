@@ -677,10 +677,7 @@ impl Assembler {
     }
 
     fn position(&self, offset: u64) -> BinlogPosition {
-        BinlogPosition {
-            file: self.marks.position().file.clone(),
-            offset,
-        }
+        BinlogPosition::new(self.marks.position().file.clone(), offset)
     }
 
     fn transaction(&self) -> String {

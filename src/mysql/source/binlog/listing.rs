@@ -70,10 +70,7 @@ impl From<BinlogPosition> for EventListing {
 
 impl EventListing {
     pub(crate) fn for_file(file: &str) -> Self {
-        Self::from(BinlogPosition {
-            file: file.to_owned(),
-            offset: FIRST_EVENT,
-        })
+        Self::from(BinlogPosition::new(file, FIRST_EVENT))
     }
 
     /// Where the next page begins.
@@ -149,10 +146,7 @@ pub(super) async fn executed_before_file(session: &mut Session, file: &str) -> R
 pub(super) async fn last_file_within(session: &mut Session, received: &TransactionSet) -> Result<BinlogPosition, Error> {
     for (file, _) in files(session).await?.into_iter().rev() {
         if executed_before_file(session, &file).await?.is_subset_of(received) {
-            return Ok(BinlogPosition {
-                file,
-                offset: FIRST_EVENT,
-            });
+            return Ok(BinlogPosition::new(file, FIRST_EVENT));
         }
     }
     Err(Error::lost(

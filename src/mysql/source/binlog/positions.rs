@@ -77,10 +77,7 @@ pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<
         return parse_set(session, &text.unwrap_or_default());
     }
     let (file, _) = listing::files(session).await?.into_iter().next().unwrap_or_default();
-    let first = BinlogPosition {
-        file,
-        offset: FIRST_EVENT,
-    };
+    let first = BinlogPosition::new(file, FIRST_EVENT);
     match form {
         PositionForm::File => before(session, &first),
         _ => listing::executed_before_file(session, &first.file).await,

@@ -510,10 +510,7 @@ impl Scope {
         let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
         let folded = fold(&name);
         let known = self.names_known.iter().find(|known| fold(known) == folded);
-        known.cloned().unwrap_or(TableName {
-            schema: folded.0,
-            table: folded.1,
-        })
+        known.cloned().unwrap_or(TableName::new(folded.0, folded.1))
     }
 }
 

@@ -137,16 +137,7 @@ async fn require_unambiguous(session: &mut Session, given: &TransactionSet, exec
     let (file, _) = listing::files(session).await?.into_iter().next().unwrap_or_default();
     let found = if unnamed.any(|(other, _)| given.sources().any(|(named, _)| is_rival(other, named))) {
         "another server has also written to that replication domain"
-    } else if given.is_empty()
-        && precedes_anonymous(
-            session,
-            &BinlogPosition {
-                file,
-                offset: FIRST_EVENT,
-            },
-        )
-        .await?
-    {
+    } else if given.is_empty() && precedes_anonymous(session, &BinlogPosition::new(file, FIRST_EVENT)).await? {
         "the binary log begins with transactions that have no GTIDs"
     } else {
         return Ok(());
@@ -239,10 +230,7 @@ impl TimeSearch<'_> {
     }
 
     async fn open(&self, file: &str) -> Result<DumpConnection, Error> {
-        let start = DumpStart::File(BinlogPosition {
-            file: file.to_owned(),
-            offset: FIRST_EVENT,
-        });
+        let start = DumpStart::File(BinlogPosition::new(file, FIRST_EVENT));
         open_dump_at(self.database, self.session.flavor(), self.reader, &start).await
     }
 

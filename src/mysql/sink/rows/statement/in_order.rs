@@ -91,12 +91,13 @@ impl TableSql {
     fn cascading(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         // The session has foreign key checks off. Enable them with `SET`, because MySQL 5.7 and MariaDB ignore a `SET_VAR`
         // hint.
-        let checks = |value: u8| CheckedStatement {
-            sql: format!("SET SESSION foreign_key_checks = {value}"),
-            expected: 0,
-            table: Arc::clone(&self.table),
-            operation: CHANGES_SETTINGS,
-            key: None,
+        let checks = |value: u8| {
+            CheckedStatement::new(
+                format!("SET SESSION foreign_key_checks = {value}"),
+                0,
+                &self.table,
+                CHANGES_SETTINGS,
+            )
         };
         statements.push(checks(1));
         match change {
