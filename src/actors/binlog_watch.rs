@@ -170,7 +170,7 @@ impl WatchedJob {
         let mut measure_at = Instant::now();
         let mut holds = BTreeMap::new();
         let time_left = BINLOG_TIME_LEFT.with_label(&format!("{}/source", self.job.name));
-        while let Some(record) = self.peer.jobs().view().get(&self.job.name).cloned() {
+        while let Some(record) = self.peer.record(&self.job.name) {
             let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
             let ended_at = last
                 .and_then(|last| TransactionSet::parse(&last.applied).ok())

@@ -3,6 +3,7 @@
 //! The `peer` module creates the handle. The handle has no state of its own and only bundles other components. Requests between
 //! peers are implemented in `requests`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::ActorRef;
@@ -27,7 +28,9 @@ use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
 use crate::core::health::evaluation::HealthContext;
+use crate::core::ids::JobName;
 use crate::core::ids::{JobInstanceId, NodeId};
+use crate::core::job::record::JobRecord;
 use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Departure;
 use crate::gossip::membership::GOSSIP_COMPONENT;
@@ -106,6 +109,11 @@ impl PeerHandle {
     /// Returns the job table, which records the caller as the author of changes.
     pub fn jobs(&self) -> &JobTable {
         &self.jobs
+    }
+
+    /// Returns the job table's current record with this name, which may be a tombstone.
+    pub(crate) fn record(&self, name: &JobName) -> Option<Arc<JobRecord>> {
+        self.jobs.view().get(name).cloned()
     }
 
     pub fn reports(&self) -> &JobReports {

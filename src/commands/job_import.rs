@@ -114,11 +114,7 @@ pub(super) fn keep_origin(peer: &PeerHandle, spec: &mut JobSpec) {
 }
 
 fn existing(peer: &PeerHandle, spec: &JobSpec) -> Option<JobSpec> {
-    peer.jobs()
-        .view()
-        .get(&spec.name)
-        .filter(|record| record.is_alive())?
-        .job_spec()
+    peer.record(&spec.name).filter(|record| record.is_alive())?.job_spec()
 }
 
 /// Returns whether both jobs log in to the same servers with the same account for `task`.
@@ -184,7 +180,7 @@ async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Fi
     // Do not merge with a job that was purged through Nomad's API, or with a job that reads the same source table. Such a job has
     // already written the same rows, so the check must refuse the new job.
     let is_partner = |table: &JobTableInfo, other: &JobSpec| {
-        let is_hidden = peer.jobs().view().get(&other.name).is_some_and(|record| record.is_hidden());
+        let is_hidden = peer.record(&other.name).is_some_and(|record| record.is_hidden());
         let reads_same = is_same_server(&other.source.endpoint, &spec.source.endpoint)
             && choose_one(&other.tables, &other.selection, &table.source).is_some();
         other.imported.is_some() && !is_hidden && !reads_same

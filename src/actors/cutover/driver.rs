@@ -574,20 +574,14 @@ impl Driver<'_> {
     /// Returns the record of the job that is being switched, or `None` if the job was purged.
     fn record(&self) -> Option<Arc<JobRecord>> {
         self.peer
-            .jobs()
-            .view()
-            .get(&self.spec.name)
+            .record(&self.spec.name)
             .filter(|record| record.incarnation == self.state.incarnation)
-            .cloned()
     }
 
     fn failback(&self) -> Option<Arc<JobRecord>> {
         self.peer
-            .jobs()
-            .view()
-            .get(&failback_name(&self.spec.name))
+            .record(&failback_name(&self.spec.name))
             .filter(|record| record.is_alive())
-            .cloned()
     }
 
     /// Waits until a job is streaming and its status satisfies `is_wanted`. Fails as soon as the job is put on hold or purged.
@@ -675,7 +669,7 @@ impl Driver<'_> {
     async fn store(&mut self) {
         self.state.revision = self.state.revision.saturating_add(1);
         loop {
-            let incarnation = self.peer.jobs().view().get(&self.spec.name).map(|record| record.incarnation);
+            let incarnation = self.peer.record(&self.spec.name).map(|record| record.incarnation);
             let change = JobTableChange::Register(self.state.publication(incarnation.unwrap_or_default()));
             if self.change(&self.spec.name, change).await.is_ok() {
                 return;

@@ -160,7 +160,7 @@ pub(super) async fn compare(
     let mut order = Some(whole.clone());
     let mut seen_at = Instant::now();
     let report = loop {
-        let record = peer.jobs().view().get(job).cloned().unwrap_or_default();
+        let record = peer.record(job).unwrap_or_default();
         match peer.verifications().ask(peer, &record, order.take()).await {
             Ok(Some(report)) if report.order != whole => order = Some(whole.clone()),
             Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,

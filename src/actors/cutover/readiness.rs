@@ -57,7 +57,7 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
 
 /// Returns the status of a job's sink, or `None` unless the sink has copied all tables and is streaming.
 pub(super) async fn streaming_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
-    let owner = peer.jobs().view().get(job)?.claim.as_ref()?.owner.clone();
+    let owner = peer.record(job)?.claim.as_ref()?.owner.clone();
     let sink = peer.reports().ask(job, &owner).await?.sink?;
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
 }
@@ -373,9 +373,7 @@ impl Readiness<'_> {
     fn restore_hosts(&mut self, source: &ServerReply, target: &ServerReply) {
         let earlier = self
             .peer
-            .jobs()
-            .view()
-            .get(&failback_name(&self.spec.name))
+            .record(&failback_name(&self.spec.name))
             .and_then(|record| record.job_spec());
         let hosts: Vec<_> = earlier
             .iter()
@@ -577,10 +575,8 @@ impl Readiness<'_> {
         let back = failback_of(self.spec, &self.cutover, StartPoint::Now);
         if self
             .peer
-            .jobs()
-            .view()
-            .get(&back.name)
-            .is_some_and(|record| record.is_alive() && !Cutover::has_retired(record))
+            .record(&back.name)
+            .is_some_and(|record| record.is_alive() && !Cutover::has_retired(&record))
         {
             return self.refuse(
                 &format!("a job named {} already exists", back.name),

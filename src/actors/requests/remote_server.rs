@@ -71,9 +71,7 @@ impl<'a> RemoteServer<'a> {
         verdicts.retain(|verdict| !matches!(verdict.verdict, Outcome::Dead | Outcome::Excluded));
         let claim = self
             .peer
-            .jobs()
-            .view()
-            .get(&self.spec.name)
+            .record(&self.spec.name)
             .and_then(|record| record.claim.clone())
             .unwrap_or_default();
         verdicts.sort_by_key(|verdict| verdict.peer != claim.owner && Some(&verdict.peer) != claim.source.as_ref());
@@ -187,10 +185,8 @@ pub(crate) async fn answer(
 ) -> Result<ServerReply, Fault> {
     // Prefer the spec stored with the cut-over, because a cut-over continues even if its job is purged.
     let running = peer
-        .jobs()
-        .view()
-        .get(job)
-        .and_then(|record| Cutover::all(record).find_map(|cutover| cutover.spec));
+        .record(job)
+        .and_then(|record| Cutover::all(&record).find_map(|cutover| cutover.spec));
     let spec = match running {
         Some(spec) => *spec,
         None => privileged::known_job(peer, job).await?.1,

@@ -125,7 +125,7 @@ impl Verifications {
     }
 
     pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Response {
-        let record = peer.jobs().view().get(job).cloned();
+        let record = peer.record(job);
         let answered = match record {
             Some(record) => self.handle_locally(peer, &record, order).await,
             None => Err(not_running(job)),
@@ -384,9 +384,7 @@ impl Verifications {
 /// Returns the peers that may read the source, beginning with the one that last ran the source task.
 fn source_peers(peer: &PeerHandle, spec: &JobSpec) -> Vec<NodeId> {
     let last = peer
-        .jobs()
-        .view()
-        .get(&spec.name)
+        .record(&spec.name)
         .and_then(|record| record.claim.as_ref()?.source.clone());
     let mut eligible = JobRankings::new(spec, &peer.view().roster, None, None).source.eligible;
     eligible.sort_by_key(|(id, _)| Some(id) != last.as_ref());

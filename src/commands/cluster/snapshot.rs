@@ -275,7 +275,7 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
         return Err(CommandError::not_ready("job table", "the database groups were not stored"));
     }
     for original in jobs {
-        if !original.is_alive() && peer.jobs().view().get(&original.name).is_none() {
+        if !original.is_alive() && peer.record(&original.name).is_none() {
             continue;
         }
         let change = JobTableChange::Mirror(Box::new(original.clone()), origin.cluster_id.clone(), peer.new_instance());

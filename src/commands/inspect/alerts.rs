@@ -191,14 +191,12 @@ fn read_subject<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AlertSubje
 /// Refuses a profile that does not exist.
 fn check_profile(peer: &PeerHandle, subject: &AlertSubject) -> Result<(), CommandError> {
     match subject {
-        AlertSubject::Profile(name) if peer.jobs().view().get(&AlertSettings::record_name(subject)).is_none() => {
-            Err(invalid_argument(
-                "profile",
-                name,
-                "an existing profile",
-                "create the profile with `peer alerts set profile:NAME lag=1h`",
-            ))
-        }
+        AlertSubject::Profile(name) if peer.record(&AlertSettings::record_name(subject)).is_none() => Err(invalid_argument(
+            "profile",
+            name,
+            "an existing profile",
+            "create the profile with `peer alerts set profile:NAME lag=1h`",
+        )),
         _ => Ok(()),
     }
 }

@@ -313,9 +313,7 @@ async fn check_new_primary(
     }
     let missing = needed.subtract(&after.executed);
     let written_to = peer
-        .jobs()
-        .view()
-        .get(job)
+        .record(job)
         .and_then(|record| Some(record.claim.as_ref()?.target_uuid.clone()))
         .unwrap_or_default();
     let is_related = after
@@ -350,10 +348,8 @@ async fn check_new_primary(
 async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView, CommandError> {
     let name = DatabaseGroup::record_name(&group.name);
     let before = peer
-        .jobs()
-        .view()
-        .get(&name)
-        .and_then(|record| DatabaseGroup::of(record))
+        .record(&name)
+        .and_then(|record| DatabaseGroup::of(&record))
         .unwrap_or_default();
     group.version = peer.wall_ms().max(before.version + 1);
     let published = peer.jobs().publish(&name, group.write(Incarnation(0))).await;

@@ -118,7 +118,7 @@ impl PeerCommand for Submit {
         let json = json_of(&spec);
         check_references(peer, &json)?;
         let instance = peer.new_instance();
-        let known = peer.jobs().view().get(&spec.name).cloned();
+        let known = peer.record(&spec.name);
         let old = known.clone().filter(|record| record.is_alive());
         if let Some(old) = old.as_deref().filter(|_| self.update) {
             refuse_update(peer, old, &json).await?;

@@ -140,11 +140,8 @@ impl PeerCommand for Switch {
     async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {
         let is_about_running = self.show || self.abort || self.proceed;
         let known = peer
-            .jobs()
-            .view()
-            .get(&self.job)
-            .filter(|record| is_about_running && Cutover::all(record).next().is_some())
-            .cloned();
+            .record(&self.job)
+            .filter(|record| is_about_running && Cutover::all(record).next().is_some());
         let record = known.map_or_else(|| live_job(peer, &self.job), Ok)?;
         let refuse = |found: &str, expected| {
             CommandError::exists(switch_refused(
