@@ -4,8 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Disposition {
     /// A transient error, such as a lost connection, a deadlock or a lock wait timeout. The same peer retries after a delay.
     Retry,
@@ -19,11 +20,6 @@ pub enum Disposition {
 
 impl Disposition {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Retry => "retry",
-            Self::Replace => "replace",
-            Self::Fatal => "fatal",
-            Self::Superseded => "superseded",
-        }
+        self.into()
     }
 }

@@ -98,8 +98,9 @@ impl From<&Member> for MemberView {
 }
 
 /// The state of a peer. Transitions: alive ↔ suspect → dead → alive (a new generation); alive ↔ draining; any → left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum MemberStatus {
     Alive,
     Suspect,
@@ -130,13 +131,7 @@ impl MemberStatus {
     }
 
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Alive => "alive",
-            Self::Suspect => "suspect",
-            Self::Dead => "dead",
-            Self::Left => "left",
-            Self::Draining => "draining",
-        }
+        self.into()
     }
 }
 

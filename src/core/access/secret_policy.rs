@@ -12,8 +12,9 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::scope::selection::{NamePattern, rules_of};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum SecretUse {
     /// Logging in to the source of a job.
     Read,
@@ -29,16 +30,6 @@ impl SecretUse {
             Task::Source => Self::Read,
             Task::Sink => Self::Write,
         }
-    }
-}
-
-impl fmt::Display for SecretUse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Switch => "switch",
-        })
     }
 }
 

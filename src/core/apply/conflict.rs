@@ -81,7 +81,8 @@ pub struct ConflictPolicy {
     pub check: RowCheck,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum ConflictKind {
     /// The row to update or delete does not exist.
     Missing,
@@ -95,12 +96,7 @@ pub enum ConflictKind {
 
 impl ConflictKind {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Missing => "missing",
-            Self::Duplicate => "duplicate",
-            Self::Different => "different",
-            Self::Concurrent => "concurrent",
-        }
+        self.into()
     }
 }
 

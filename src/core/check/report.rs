@@ -16,8 +16,9 @@ use crate::core::job::spec::Task;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Side {
     Source,
     Target,
@@ -27,11 +28,7 @@ pub enum Side {
 
 impl Side {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Source => "source",
-            Self::Target => "target",
-            Self::Cluster => "cluster",
-        }
+        self.into()
     }
 }
 

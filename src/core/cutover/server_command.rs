@@ -188,7 +188,8 @@ pub struct Inventory {
 }
 
 /// The kinds of objects, in the order in which they are created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum ObjectKind {
     Function,
     Procedure,
@@ -196,12 +197,6 @@ pub enum ObjectKind {
     User,
     Event,
     Trigger,
-}
-
-impl fmt::Display for ObjectKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
-    }
 }
 
 /// A database object or account that jobs do not replicate.

@@ -187,8 +187,9 @@ impl<'a> JobSummary<'a> {
 ///
 /// The normal sequence is unplaced → starting → copying → streaming ⇄ stalled → done. From any of these states, a job can become
 /// paused, stopped, held or failed. It returns to unplaced when its holds are lifted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum JobPhase {
     /// No peer is eligible for one of its tasks.
     #[default]
@@ -234,24 +235,14 @@ impl JobPhase {
 
     /// The name, as in JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Unplaced => "unplaced",
-            Self::Starting => "starting",
-            Self::Copying => "copying",
-            Self::Streaming => "streaming",
-            Self::Stalled => "stalled",
-            Self::Paused => "paused",
-            Self::Stopped => "stopped",
-            Self::Held => "held",
-            Self::Failed => "failed",
-            Self::Done => "done",
-        }
+        self.into()
     }
 }
 
 /// The state that operators requested. It remains `Run` for a job that paused itself or failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Desired {
     #[default]
     Run,
@@ -262,10 +253,6 @@ pub enum Desired {
 impl Desired {
     /// The name, as in JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Run => "run",
-            Self::Pause => "pause",
-            Self::Stop => "stop",
-        }
+        self.into()
     }
 }

@@ -134,8 +134,9 @@ impl JobSpec {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Task {
     Source,
     /// The task that writes to the target. Its peer owns the job.
@@ -145,10 +146,7 @@ pub enum Task {
 impl Task {
     /// `source` or `sink`.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Source => "source",
-            Self::Sink => "sink",
-        }
+        self.into()
     }
 }
 

@@ -84,7 +84,8 @@ pub(crate) enum UpdateBase {
 }
 
 /// The impact of a change, from least to most disruptive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Impact {
     /// The change takes effect without stopping anything.
     Live,
@@ -102,13 +103,7 @@ impl Impact {
     pub(crate) const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
 
     pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Live => "live",
-            Self::Restart => "restart",
-            Self::CopyTables => "copy_tables",
-            Self::NewCopy => "new_copy",
-            Self::Refused => "refused",
-        }
+        self.into()
     }
 
     pub(crate) fn is_refused(self) -> bool {

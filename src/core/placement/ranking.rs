@@ -24,8 +24,9 @@ const WEIGHT_MAX: u32 = 64;
 /// table. A guess at what stays readable.
 const NAMED_MAX: usize = 20;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Outcome {
     Eligible,
     /// The peer is eligible but ranks last, because the task failed there recently.
@@ -40,14 +41,7 @@ pub enum Outcome {
 
 impl Outcome {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Eligible => "eligible",
-            Self::Avoided => "avoided",
-            Self::Dead => "dead",
-            Self::Draining => "draining",
-            Self::Excluded => "excluded",
-            Self::Full => "full",
-        }
+        self.into()
     }
 }
 
