@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
+
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::filter::parse::parse;
@@ -301,10 +303,7 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
             (None, Some(ddl_kind)) => definitions.push((ddl_kind, kind)),
             (None, None) => {
                 let skippable = DdlKind::ALL.into_iter().filter(|(_, kind)| kind.can_be_skipped());
-                let words = skippable
-                    .map(|(word, _)| format!("ddl.{word}"))
-                    .collect::<Vec<_>>()
-                    .join(", ");
+                let words = skippable.map(|(word, _)| format!("ddl.{word}")).join(", ");
                 let expected = format!("dml.insert, dml.update, dml.delete, {words}");
                 faults.wrong_text(&kind, &expected, "skip = [\"dml.delete\"]");
             }

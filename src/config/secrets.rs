@@ -12,6 +12,7 @@ use std::net::Ipv6Addr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -389,9 +390,7 @@ impl SecretStore {
             let name = entry.ok()?.file_name().into_string().ok()?;
             name.strip_suffix(SUFFIX).filter(|name| is_name(name)).map(str::to_owned)
         });
-        let mut names: Vec<String> = names.collect();
-        names.sort();
-        Ok(names.into_iter().map(|name| self.listed(name)).collect())
+        Ok(names.sorted().map(|name| self.listed(name)).collect())
     }
 
     fn listed(&self, name: String) -> ListedSecret {

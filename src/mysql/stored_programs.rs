@@ -4,6 +4,7 @@
 
 use std::sync::LazyLock;
 
+use itertools::Itertools;
 use regex::Regex;
 
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerObject};
@@ -127,13 +128,7 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
     if let Some(table) = object.table.as_ref().filter(|_| !creates(object, &statement)) {
         statement = with_standard_head(&statement, &object.name, &table.table).unwrap_or(statement);
     }
-    let portable = |value: String| {
-        value
-            .split(',')
-            .filter(|mode| !REMOVED_MODES.contains(mode))
-            .collect::<Vec<_>>()
-            .join(",")
-    };
+    let portable = |value: String| value.split(',').filter(|mode| !REMOVED_MODES.contains(mode)).join(",");
     let settings = SETTINGS
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), portable(text_of(&row, name)?))))

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use itertools::Itertools;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -46,9 +47,7 @@ fn addresses(peers: &[PeerFacts]) -> Vec<String> {
     let members = peers
         .iter()
         .filter(|peer| !peer.is_self && !peer.leaving.is_some_and(Departure::is_final));
-    let mut addresses: Vec<String> = members.map(|peer| peer.address.to_string()).collect();
-    addresses.sort();
-    addresses.dedup();
+    let mut addresses: Vec<String> = members.map(|peer| peer.address.to_string()).sorted().dedup().collect();
     addresses.truncate(ADDRESSES_MAX);
     addresses
 }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::cutover::readiness;
@@ -129,12 +130,7 @@ impl PeerCommand for Switch {
             .into_iter()
             .filter(|(_, is_set)| *is_set)
             .map(|(flag, _)| flag.to_owned());
-        Some(
-            flags
-                .chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms")))
-                .collect::<Vec<_>>()
-                .join(" "),
-        )
+        Some(flags.chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms"))).join(" "))
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {

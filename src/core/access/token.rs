@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::job_pattern::JobPattern;
@@ -197,9 +198,7 @@ impl TokenTable {
     /// The tokens that were not removed, by name.
     pub fn active(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
         let living = self.0.values().filter(|record| !record.is_removed);
-        let mut living: Vec<_> = living.map(|record| (record.name.as_str(), record)).collect();
-        living.sort();
-        living.into_iter()
+        living.map(|record| (record.name.as_str(), record)).sorted()
     }
 
     /// Returns a digest of the table. Equal tables have equal digests.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{JobId, JobInstanceId};
@@ -276,13 +277,9 @@ impl AccountDefinition {
                 .or_default()
                 .insert(&grant.privilege);
         }
-        let rights = by_object.into_iter().map(|(object, privileges)| {
-            format!(
-                "{} on {}",
-                privileges.into_iter().collect::<Vec<_>>().join(", "),
-                one_line(&object)
-            )
-        });
+        let rights = by_object
+            .into_iter()
+            .map(|(object, privileges)| format!("{} on {}", privileges.into_iter().join(", "), one_line(&object)));
         Some(rights.collect::<Vec<_>>().join("; "))
             .filter(|rights| !rights.is_empty())
             .unwrap_or_else(|| "no rights".to_owned())

@@ -32,6 +32,7 @@ use crate::core::size::format_size;
 use crate::core::size::format_time;
 use crate::core::table::mapping::RowKind;
 use crate::core::wall_time::rfc3339;
+use itertools::Itertools;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -404,7 +405,7 @@ pub(crate) fn format_ms(ms: u64) -> String {
 pub(crate) fn inline(value: &Value) -> String {
     match value {
         Value::String(text) => toml::Value::from(text.as_str()).to_string(),
-        Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(inline).join(", ")),
         Value::Object(fields) => {
             let entry = |(key, value): (&String, &Value)| {
                 let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
@@ -416,12 +417,7 @@ pub(crate) fn inline(value: &Value) -> String {
             };
             format!(
                 "{{ {} }}",
-                fields
-                    .iter()
-                    .filter(|(_, value)| !value.is_null())
-                    .map(entry)
-                    .collect::<Vec<_>>()
-                    .join(", ")
+                fields.iter().filter(|(_, value)| !value.is_null()).map(entry).join(", ")
             )
         }
         other => other.to_string(),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::job::record::{Extra, canonical_json};
@@ -70,11 +71,8 @@ pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, Strin
                 ));
             }
             DdlStep::Rename { pairs, .. } => {
-                let names: Vec<String> = pairs.iter().map(|(from, _)| from.to_string()).collect();
-                return Err(format!(
-                    "the statement renames {}, and later rows use the new names",
-                    names.join(", ")
-                ));
+                let names = pairs.iter().map(|(from, _)| from.to_string()).join(", ");
+                return Err(format!("the statement renames {names}, and later rows use the new names"));
             }
             DdlStep::Replace { table, .. } if known.iter().any(|known| known.name == *table) => {
                 return Err(format!("the statement replaces {table} with a different table"));

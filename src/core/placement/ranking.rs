@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::glob::matches_glob;
@@ -267,11 +268,8 @@ fn exclude_unpairable(
     for at in alone {
         let keeps = context.running == Some(&roster[at].id) && !is_any_better;
         if !keeps {
-            let text: Vec<&str> = rules.both.iter().map(Rule::text).collect();
-            judged[at] = (
-                Outcome::Excluded,
-                format!("{}: no peer would remain for the source task", text.join(", ")),
-            );
+            let text = rules.both.iter().map(Rule::text).join(", ");
+            judged[at] = (Outcome::Excluded, format!("{text}: no peer would remain for the source task"));
         }
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::check::grants::schema_pattern;
 use crate::core::cutover::server_command::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
 use crate::mysql::error::Error;
@@ -36,7 +38,6 @@ pub(super) fn text_list(names: &[String]) -> String {
         .iter()
         .map(|name| quote::text(name))
         .chain(["NULL".to_owned()])
-        .collect::<Vec<_>>()
         .join(", ")
 }
 
@@ -255,7 +256,6 @@ fn attributes(account: &AccountDefinition) -> String {
         "X509" => "X509".to_owned(),
         _ => details
             .map(|(clause, value)| format!("{clause} {}", literal(value)))
-            .collect::<Vec<_>>()
             .join(" AND "),
     };
     let hash = if account.authentication.is_empty() {

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use itertools::Itertools;
+
 use crate::core::ddl::rewrite::{self, IgnoredKeys, dialect};
 use crate::core::sql::token::ParseMode;
 use crate::core::sql::versioned_comment;
@@ -151,12 +153,7 @@ impl Flavor {
         let is_known = |assignment: &&str| self.has_variable(assignment.split(' ').next().unwrap_or_default());
         format!(
             "SET SESSION {}",
-            assignments
-                .iter()
-                .map(S::as_ref)
-                .filter(is_known)
-                .collect::<Vec<_>>()
-                .join(", ")
+            assignments.iter().map(S::as_ref).filter(is_known).join(", ")
         )
     }
 

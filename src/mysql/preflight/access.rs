@@ -1,5 +1,7 @@
 //! Checks of access: login, TLS, server version, and the account's privileges.
 
+use itertools::Itertools;
+
 use crate::config::secrets;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
@@ -282,11 +284,7 @@ pub(in crate::mysql) fn inconclusive(severity: Severity, id: ErrorCode, object: 
 
 /// Returns the `GRANT` statement that gives the session's account the missing privileges.
 pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
-    let privileges = privileges
-        .split(", ")
-        .map(|privilege| grants.name_of(privilege))
-        .collect::<Vec<_>>()
-        .join(", ");
+    let privileges = privileges.split(", ").map(|privilege| grants.name_of(privilege)).join(", ");
     format!("GRANT {privileges} ON {on} TO {}", grants.account())
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
+use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::row::change::{Key, Row};
@@ -400,10 +401,7 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
     });
     let nulls: Vec<String> = nulls.collect();
     let nulls = nulls.chunks(60).map(|some| some.join(" | "));
-    format!(
-        "CONCAT_WS(x'1f', {})",
-        lengths.chain(values).chain(nulls).collect::<Vec<_>>().join(", ")
-    )
+    format!("CONCAT_WS(x'1f', {})", lengths.chain(values).chain(nulls).join(", "))
 }
 
 /// Returns whether `row_text` includes the column as a variable-length string instead of a hash. BINARY columns are not hashed

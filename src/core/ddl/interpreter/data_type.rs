@@ -1,5 +1,7 @@
 //! Data types: their synonyms, their `ColumnKind`, and their spelling in SHOW CREATE TABLE.
 
+use itertools::Itertools;
+
 use super::charset::SqlCollation;
 use super::cursor::Cursor;
 use super::literal::quoted_text;
@@ -117,13 +119,7 @@ impl DataType {
     }
 
     pub(super) fn spelling(&self, collation: &SqlCollation) -> String {
-        let labels = || {
-            self.labels()
-                .iter()
-                .map(|label| quoted_text(label))
-                .collect::<Vec<_>>()
-                .join(",")
-        };
+        let labels = || self.labels().iter().map(|label| quoted_text(label)).join(",");
         match self {
             Self::Scalar(scalar) => scalar.spelling.clone(),
             Self::Char(length) if !collation.is_binary() => format!("char({length})"),

@@ -3,6 +3,8 @@
 //! The comment of the table `fence` identifies a meta schema and carries its version. Such a schema is never replicated, whatever
 //! its name. All tables are InnoDB, because they must commit and roll back together with the replicated rows.
 
+use itertools::Itertools;
+
 use crate::core::ids::JobId;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::mysql::error::Error;
@@ -273,12 +275,7 @@ impl Meta {
             let name = self.table(table.name);
             let key = table.key;
             let comment = table.comment;
-            let columns = table
-                .columns
-                .iter()
-                .map(|(name, kind)| format!("{name} {kind}"))
-                .collect::<Vec<_>>()
-                .join(", ");
+            let columns = table.columns.iter().map(|(name, kind)| format!("{name} {kind}")).join(", ");
             statements.push(format!(
                 "CREATE TABLE IF NOT EXISTS {name} ({JOB}, {columns}, PRIMARY KEY ({key})) ENGINE=InnoDB COMMENT='{comment}'"
             ));

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::ids::{Epoch, JobId};
@@ -134,12 +135,7 @@ pub(crate) async fn blocked_commit(session: &mut Session, own: &str) -> Result<O
 /// Fails with the cause if an earlier owner's session cannot end because its commit is blocked.
 pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
-    let older = older
-        .iter()
-        .chain([&0])
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(", ");
+    let older = older.iter().chain([&0]).map(ToString::to_string).join(", ");
     blocked_commit(session, &older).await?.map_or(Ok(()), |cause| {
         Err(Error::Waiting {
             object: "target".into(),

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::ddl::time_zone::{TimeLiteral, ZoneUse, offset_text};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::catalog::CatalogChange;
@@ -126,10 +128,7 @@ async fn resolve_on(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema
 /// Returns the UTC offset of the session's time zone; `None` if the offset varies anywhere within the TIMESTAMP range.
 pub(crate) async fn fixed_offset(session: &mut Session) -> Result<Option<String>, Error> {
     // Sample the whole TIMESTAMP range in 30 × 30 steps. Second 0 is avoided, because MariaDB cannot convert it.
-    let numbers = (0..30)
-        .map(|number| format!("SELECT {number} AS n"))
-        .collect::<Vec<_>>()
-        .join(" UNION ALL ");
+    let numbers = (0..30).map(|number| format!("SELECT {number} AS n")).join(" UNION ALL ");
     let sql = format!(
         "SELECT DISTINCT {} FROM (SELECT 1 + (a.n * 30 + b.n) * {STEP_S} AS at FROM ({numbers}) a, ({numbers}) b) moments WHERE at <= {LAST_S} LIMIT 2",
         offset_sql("FROM_UNIXTIME(at)", "at")
