@@ -40,14 +40,6 @@ pub struct DdlPosition<'a> {
     pub tables_in: &'a dyn Fn(&str) -> Option<Vec<TableName>>,
 }
 
-impl std::fmt::Debug for DdlPosition<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DdlPosition")
-            .field("session", self.session)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Returns the steps; none if the statement does not concern the job.
 pub fn steps(statement: DdlStatement, at: &DdlPosition<'_>) -> Vec<DdlStep> {
     online_change::steps(&statement, at).unwrap_or_else(|| {

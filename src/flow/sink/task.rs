@@ -4,7 +4,6 @@
 //! the final error. The fence is kept when the source changes. It is released on a stop, and after an error that must not be
 //! retried. `choose_source` decides which peers may run the source task.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,15 +137,6 @@ pub struct SinkArgs {
     pub verify_feed: VerifyFeed,
     /// The job's current spec. It differs from `spec` only in settings that apply without a restart (`core::job::update_plan`).
     pub live: watch::Receiver<Arc<JobSpec>>,
-}
-
-impl fmt::Debug for SinkArgs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SinkArgs")
-            .field("job", &self.job)
-            .field("owner", &self.owner)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Runs until `stop`, or until an error that a different source cannot fix. On `stop`, it completes the commit in progress,

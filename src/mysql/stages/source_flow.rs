@@ -4,7 +4,6 @@
 //! again. A flow saves no state, because the next flow begins from the target's progress (docs/algorithms/copy.md).
 
 use std::convert::Infallible;
-use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,15 +97,6 @@ pub struct SourceArgs {
     pub relay: Option<RelayLog>,
     pub wall: WallText,
     pub status: watch::Sender<SourceStatus>,
-}
-
-impl fmt::Debug for SourceArgs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SourceArgs")
-            .field("job", &self.job)
-            .field("window_bytes", &self.window_bytes)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Serves one subscription until it fails or `stop` is cancelled. A failure on this side is reported to the sink before the
