@@ -4,8 +4,6 @@
 //! code. The JSON is `{"error":{"code","what","found","expected","fix","faults":[…]}}` everywhere. Codes PEER1051–1069 belong to
 //! the listeners and the command line.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::core::error_code::ErrorCode;
@@ -84,7 +82,8 @@ impl CommandErrorKind {
 
 /// Why a command failed. Nothing was changed, unless a fault says that the outcome is unknown. The JSON omits the kind, which the
 /// HTTP status carries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{faults}")]
 pub struct CommandError {
     #[serde(skip)]
     pub kind: CommandErrorKind,
@@ -174,14 +173,6 @@ impl CommandError {
         Self::failed(Fault::new(ErrorCode::LocalFailure, what, found, expected, fix))
     }
 }
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.faults.fmt(f)
-    }
-}
-
-impl std::error::Error for CommandError {}
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::core::error_code::ErrorCode;
@@ -56,7 +57,8 @@ impl fmt::Display for Fault {
 impl std::error::Error for Fault {}
 
 /// All faults of one object, in the order in which they were found. Never empty when used as an error.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().format("\n"))]
 pub struct Faults(pub Vec<Fault>);
 
 impl Faults {
@@ -84,20 +86,6 @@ impl From<Fault> for Faults {
         Self(vec![fault])
     }
 }
-
-impl fmt::Display for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, fault) in self.0.iter().enumerate() {
-            if at > 0 {
-                f.write_str("\n")?;
-            }
-            fault.fmt(f)?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Faults {}
 
 /// The inner object of an HTTP error response. `Fault::object` is named `what` here.
 #[derive(Serialize, Deserialize)]

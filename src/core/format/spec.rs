@@ -14,7 +14,7 @@ use crate::core::format::topic::TopicTemplate;
 /// Lists of column names, keyed by `schema.table`. All names are as they appear in the records, after any renaming.
 pub type ColumnLists = BTreeMap<String, Vec<String>>;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSpec {
     /// The value of `{prefix}` in topic names. Debezium records also use it as the server's logical name.
     pub topic_prefix: String,
@@ -46,15 +46,7 @@ impl RecordSpec {
     pub fn new(topic_prefix: impl Into<String>) -> Self {
         Self {
             topic_prefix: topic_prefix.into(),
-            format: RecordFormat::default(),
-            topic: TopicTemplate::default(),
-            partition: Partitioning::default(),
-            partition_columns: ColumnLists::default(),
-            key_columns: ColumnLists::default(),
-            oversized: Oversized::default(),
-            debezium: DebeziumSpec::default(),
-            canal: CanalSpec::default(),
-            maxwell: MaxwellSpec::default(),
+            ..Self::default()
         }
     }
 

@@ -39,7 +39,7 @@ pub const LATE: Duration = Duration::from_secs(2);
 const _: () = assert!(JITTER.as_millis() < STAGGER.as_millis() && TICK.as_millis() < LATE.as_millis());
 
 /// One job's sink as this peer sees it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Nomination {
     me: NodeId,
     phase: NominationPhase,
@@ -69,27 +69,7 @@ pub struct Nomination {
 
 impl Nomination {
     pub fn new(me: NodeId) -> Self {
-        Self {
-            me,
-            phase: NominationPhase::Idle,
-            rank: None,
-            is_only: false,
-            live: Vec::new(),
-            has_roster: false,
-            has_job: false,
-            runs: false,
-            revision: 0,
-            claim: None,
-            is_owner_alive: false,
-            sign_at: Duration::ZERO,
-            restart: AnnouncedRestart::default(),
-            is_owner_unknown: false,
-            first_sync: FirstSync::Awaited,
-            is_failed: false,
-            retry: Retry::default(),
-            hold: None,
-            ticked_at: None,
-        }
+        Self { me, ..Self::default() }
     }
 
     pub fn phase(&self) -> NominationPhase {

@@ -1,7 +1,6 @@
 //! Managed services: how to recognise them, how long they keep the binary log, and how their settings are changed.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// The global variables that `Hosting::recognize` uses to identify a service.
 pub(crate) const MARKERS: [&str; 5] = [
@@ -12,27 +11,20 @@ pub(crate) const MARKERS: [&str; 5] = [
     "rds_release_date",
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 pub enum Hosting {
+    #[strum(to_string = "a self-managed server")]
     SelfManaged,
+    #[strum(to_string = "Amazon RDS")]
     Rds,
+    #[strum(to_string = "Amazon Aurora")]
     Aurora,
+    #[strum(to_string = "Google Cloud SQL")]
     CloudSql,
+    #[strum(to_string = "Azure Database for MySQL")]
     Azure,
+    #[strum(to_string = "Alibaba Cloud ApsaraDB RDS")]
     Aliyun,
-}
-
-impl fmt::Display for Hosting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::SelfManaged => "a self-managed server",
-            Self::Rds => "Amazon RDS",
-            Self::Aurora => "Amazon Aurora",
-            Self::CloudSql => "Google Cloud SQL",
-            Self::Azure => "Azure Database for MySQL",
-            Self::Aliyun => "Alibaba Cloud ApsaraDB RDS",
-        })
-    }
 }
 
 impl Hosting {
