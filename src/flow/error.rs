@@ -127,6 +127,13 @@ impl From<FoldError> for FlowError {
 }
 
 impl FlowError {
+    pub(crate) fn reported(peer: NodeId, report: ErrorReport) -> Self {
+        Self::Reported {
+            peer,
+            report: Box::new(report),
+        }
+    }
+
     pub fn out_of_order(found: impl Into<String>, expected: &'static str) -> Self {
         Self::OutOfOrder {
             found: found.into(),

@@ -56,9 +56,11 @@ pub(super) async fn connect(
     credentials: &Credentials,
     options: OptsBuilder,
 ) -> Result<(mysql_async::Result<Conn>, DriverProxy), Error> {
-    let no_socket = |error: std::io::Error| Error::Unreachable {
-        address: format!("{}:{}", spec.host, spec.port),
-        reason: format!("cannot create a local socket for the driver: {error}"),
+    let no_socket = |error: std::io::Error| {
+        Error::unreachable(
+            format!("{}:{}", spec.host, spec.port),
+            format!("cannot create a local socket for the driver: {error}"),
+        )
     };
     // An abstract socket name leaves no file behind, even if this process crashes.
     let name = format!("\0peer-{:016x}", rand::random::<u64>());

@@ -286,6 +286,13 @@ impl MismatchedRow {
 }
 
 impl Error {
+    pub(crate) fn unreachable(address: String, reason: impl Display) -> Self {
+        Self::Unreachable {
+            address,
+            reason: reason.to_string(),
+        }
+    }
+
     pub(crate) fn lost(address: impl Into<String>, reason: impl Display) -> Self {
         Self::Lost {
             address: address.into(),

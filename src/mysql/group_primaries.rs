@@ -32,10 +32,7 @@ pub(crate) fn publish(groups: impl Iterator<Item = DatabaseGroup>) {
 pub(crate) fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
     let Some(group) = spec.group() else { return Ok(spec.clone()) };
     let primary = PRIMARIES.borrow().get(group).map(|primary| spec.at(primary));
-    primary.ok_or_else(|| Error::Unreachable {
-        address: spec.host.clone(),
-        reason: "this peer does not know a database group of that name".into(),
-    })
+    primary.ok_or_else(|| Error::unreachable(spec.host.clone(), "this peer does not know a database group of that name"))
 }
 
 /// Returns the job with each database group replaced by that group's current primary. The result can be compared with jobs that

@@ -64,10 +64,7 @@ impl<'a> PendingLogin<'a> {
     /// Connects and reads the greeting.
     pub(super) async fn connect(spec: &'a DatabaseSpec) -> Result<Self, Error> {
         let address = format!("{}:{}", spec.host, spec.port);
-        let unreachable = |error: std::io::Error| Error::Unreachable {
-            address: address.clone(),
-            reason: error.to_string(),
-        };
+        let unreachable = |error: std::io::Error| Error::unreachable(address.clone(), error);
         let tcp = TcpStream::connect((spec.host.as_str(), spec.port))
             .await
             .map_err(unreachable)?;
@@ -201,10 +198,10 @@ pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>,
         packets.close().await;
         Ok(shown)
     };
-    let late = Error::Unreachable {
-        address: format!("{host}:{port}"),
-        reason: format!("no answer within {} s", INSPECTION_TIMEOUT.as_secs()),
-    };
+    let late = Error::unreachable(
+        format!("{host}:{port}"),
+        format!("no answer within {} s", INSPECTION_TIMEOUT.as_secs()),
+    );
     timeout(INSPECTION_TIMEOUT, inspection).await.unwrap_or(Err(late))
 }
 

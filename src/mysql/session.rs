@@ -520,10 +520,7 @@ fn driver_panic(address: &str) -> Error {
 }
 
 fn timed_out(address: &str) -> Error {
-    Error::Unreachable {
-        address: address.into(),
-        reason: format!("no connection within {CONNECT_TIMEOUT:?}"),
-    }
+    Error::unreachable(address.into(), format!("no connection within {CONNECT_TIMEOUT:?}"))
 }
 
 fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -> Error {

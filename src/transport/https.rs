@@ -136,15 +136,11 @@ fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyEr
 }
 
 fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, KeyError> {
-    let unusable = |path: &Path, reason: String| KeyError::Unusable {
-        path: path.to_owned(),
-        reason,
-    };
     let chain = certificates_in(certificate)?;
-    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| unusable(private_key, error.to_string()))?;
+    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| KeyError::unusable(private_key, error.to_string()))?;
     let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
     certified.map(Arc::new).map_err(|error| {
-        unusable(
+        KeyError::unusable(
             private_key,
             format!("the private key does not match the certificate: {error}"),
         )
@@ -156,10 +152,7 @@ fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, Key
 /// # Errors
 /// [`KeyError`] if the file is unreadable or contains no certificate.
 pub fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, KeyError> {
-    let unusable = |reason: String| KeyError::Unusable {
-        path: path.to_owned(),
-        reason,
-    };
+    let unusable = |reason: String| KeyError::unusable(path, reason);
     let certificates = CertificateDer::pem_file_iter(path).map_err(|error| unusable(error.to_string()))?;
     let certificates: Vec<_> = certificates
         .collect::<Result<_, _>>()

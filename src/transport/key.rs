@@ -95,6 +95,13 @@ pub enum KeyError {
 }
 
 impl KeyError {
+    pub(crate) fn unusable(path: &Path, reason: impl ToString) -> Self {
+        Self::Unusable {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+
     pub(crate) fn cannot_create(what: &'static str, reason: impl ToString) -> Self {
         Self::Make {
             what,
@@ -352,10 +359,7 @@ impl ClusterKey {
     pub fn load(path: &Path) -> Result<Self, KeyError> {
         let unusable = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => KeyError::Missing { path: path.to_owned() },
-            _ => KeyError::Unusable {
-                path: path.to_owned(),
-                reason: error.to_string(),
-            },
+            _ => KeyError::unusable(path, error),
         };
         let facts = fs::metadata(path).map_err(unusable)?;
         if facts.len() > FILE_BYTES_MAX {
@@ -550,10 +554,7 @@ fn authority_params(levels: u8) -> CertificateParams {
 }
 
 fn unusable(path: &Path, error: &io::Error) -> KeyError {
-    KeyError::Unusable {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    }
+    KeyError::unusable(path, error)
 }
 
 /// Returns the cluster ID from the `cluster-id:` line; `None` if the line is absent, as in a key that was never rotated.

@@ -366,10 +366,9 @@ impl Verifications {
         .await;
         match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIMEOUT })?? {
             Response::RowsDigested { answer } => Ok(answer.into_inner()),
-            Response::Examined { report } => Err(report.into_inner().map_or_else(gone, |report| FlowError::Reported {
-                peer: source.clone(),
-                report: Box::new(report),
-            })),
+            Response::Examined { report } => Err(report
+                .into_inner()
+                .map_or_else(gone, |report| FlowError::reported(source.clone(), report))),
             Response::Refused { fault } => Err(fault.into_inner().into()),
             _ => Err(gone()),
         }

@@ -37,10 +37,7 @@ pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, Va
         left = take_group(&mut digits, group, left)?;
     }
     if !left.is_empty() {
-        return Err(ValueError::Length {
-            expected: raw.len() - left.len(),
-            found: raw.len(),
-        });
+        return Err(ValueError::length(raw.len() - left.len(), raw.len()));
     }
     let (before, after) = digits.split_at(usize::from(whole));
     let before = before.trim_start_matches('0');
@@ -60,10 +57,7 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
     }
     let length = usize::from(DIGIT_BYTES[usize::from(group)]);
     let Some((value, left)) = bytes.split_at_checked(length) else {
-        return Err(ValueError::Length {
-            expected: length,
-            found: bytes.len(),
-        });
+        return Err(ValueError::length(length, bytes.len()));
     };
     let value = value.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
     let limit = 10u64.pow(u32::from(group));

@@ -19,6 +19,12 @@ pub enum ValueError {
     Content { expected: &'static str },
 }
 
+impl ValueError {
+    pub(crate) fn length(expected: usize, found: usize) -> Self {
+        Self::Length { expected, found }
+    }
+}
+
 /// A time of day or a duration: the sign, then its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TimeValue {
@@ -127,10 +133,7 @@ impl<'a> Value<'a> {
         if let Storage::Fixed(length) = kind.storage()
             && raw.len() != usize::from(length)
         {
-            return Err(ValueError::Length {
-                expected: usize::from(length),
-                found: raw.len(),
-            });
+            return Err(ValueError::length(usize::from(length), raw.len()));
         }
         Ok(match kind {
             ColumnKind::Int { unsigned: true, .. } => Self::UInt(little_endian(raw)),
@@ -166,10 +169,7 @@ fn invalid_content(expected: &'static str) -> ValueError {
 }
 
 fn array<const N: usize>(raw: &[u8]) -> Result<[u8; N], ValueError> {
-    raw.try_into().map_err(|_| ValueError::Length {
-        expected: N,
-        found: raw.len(),
-    })
+    raw.try_into().map_err(|_| ValueError::length(N, raw.len()))
 }
 
 fn little_endian(raw: &[u8]) -> u64 {

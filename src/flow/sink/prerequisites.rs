@@ -42,10 +42,7 @@ pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) ->
     let reported = timeout(EXAMINE_TIMEOUT, ask(args, &peer)).await;
     match reported {
         Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code.is_fixable_on_server() => {
-            Err(FlowError::Reported {
-                peer: peer.id,
-                report: Box::new(report),
-            })
+            Err(FlowError::reported(peer.id, report))
         }
         // Any other problem surfaces when the sink subscribes to the source, and is retried there.
         other => {

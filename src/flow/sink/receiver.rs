@@ -182,10 +182,7 @@ fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Re
         SourceToSink::Failed { report, disposition } => {
             let mut report = report.into_inner();
             report.class = disposition;
-            Err(FlowError::Reported {
-                peer: peer.clone(),
-                report: Box::new(report),
-            })
+            Err(FlowError::reported(peer.clone(), report))
         }
     }
 }
