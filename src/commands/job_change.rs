@@ -67,9 +67,7 @@ pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
 /// Returns the error for an unknown job, and suggests the most similar job name.
 pub fn no_such_job(peer: &PeerHandle, name: &JobName) -> CommandError {
     let table = peer.jobs().view();
-    let living = table
-        .records()
-        .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+    let living = table.visible_to(peer.caller());
     CommandError::unknown_job(&name.0).with_suggestion(&name.0, living.map(|record| record.name.0.as_str()))
 }
 

@@ -63,9 +63,7 @@ pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool
 /// Returns the jobs that the caller has access to, starting with `first`.
 pub(super) fn jobs_of(peer: &PeerHandle, first: &JobName) -> Vec<JobSpec> {
     let table = peer.jobs().view();
-    let living = table
-        .records()
-        .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+    let living = table.visible_to(peer.caller());
     let specs = living.flat_map(|record| record.spec.values());
     let mut known: Vec<JobSpec> = specs
         .filter_map(|entry| serde_json::from_value(entry.spec.clone()).ok())

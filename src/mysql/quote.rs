@@ -27,6 +27,11 @@ pub(crate) fn column(table_name: &TableName, name: &str) -> String {
     format!("{}.{}", table(table_name), identifier(name))
 }
 
+/// Returns the condition that selects the rows of one table in `information_schema`.
+pub(crate) fn table_condition(name: &TableName) -> String {
+    format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", text(&name.schema), text(&name.table))
+}
+
 /// Returns a string literal that means the same in every `sql_mode`. `'` is doubled, and text with a backslash or a control
 /// character is written in hex, because `NO_BACKSLASH_ESCAPES` changes what `\` means.
 pub(crate) fn text(value: &str) -> String {

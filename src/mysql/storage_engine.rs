@@ -9,9 +9,8 @@ use crate::mysql::session::Session;
 /// Returns the table's storage engine; `None` if the engine is InnoDB or the table does not exist.
 pub(crate) async fn other_than_innodb(session: &mut Session, name: &TableName) -> Result<Option<String>, Error> {
     let sql = format!(
-        "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND ENGINE <> 'InnoDB'",
-        quote::text(&name.schema),
-        quote::text(&name.table)
+        "SELECT ENGINE FROM information_schema.TABLES WHERE {} AND ENGINE <> 'InnoDB'",
+        quote::table_condition(name)
     );
     session.first(sql).await
 }

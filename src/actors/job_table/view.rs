@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use crate::core::access::caller::Caller;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::ids::JobName;
@@ -50,6 +51,12 @@ impl TableView {
     /// Returns all records, sorted by name.
     pub fn records(&self) -> impl Iterator<Item = &Arc<JobRecord>> {
         self.records.values().map(|entry| &entry.record)
+    }
+
+    /// Returns the live jobs that `caller` may see.
+    pub(crate) fn visible_to(&self, caller: &Caller) -> impl Iterator<Item = &Arc<JobRecord>> {
+        self.records()
+            .filter(|record| record.is_alive() && caller.covers(&record.name))
     }
 
     /// Returns the database group with this name, if it exists.

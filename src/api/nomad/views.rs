@@ -266,11 +266,7 @@ impl NomadJob<'_> {
 
     fn peer_of(&self, task: Task) -> Option<&NodeId> {
         let claim = self.job.record.claim.as_ref()?;
-        if task == Task::Sink {
-            Some(&claim.owner)
-        } else {
-            claim.source.as_ref()
-        }
+        claim.peer_of(task)
     }
 
     fn ranking(&self, task: Task) -> Ranking {

@@ -35,9 +35,7 @@ impl PeerCommand for Jobs {
     async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {
         let table = peer.jobs().view();
         let view = peer.view();
-        let living = table
-            .records()
-            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+        let living = table.visible_to(peer.caller());
         let context = peer.health_context();
         let line = |job: JobSummary<'_>| JobLine::new(&job, peer.timelines().job_health(&job, &context), context.wall_ms());
         Ok(JobsView {

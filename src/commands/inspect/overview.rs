@@ -127,12 +127,10 @@ impl OverviewView {
         let context = peer.health_context();
         let (muted, alerts) = muted_and_firing(table.incidents(), &table.alert_policy(), peer);
         let mut jobs = Vec::new();
-        for record in table.records() {
-            if record.is_alive() && peer.caller().covers(&record.name) {
-                jobs.push(JobOverview::new(&view.summary(record), &context, peer));
-                // Yield regularly, so that listing a thousand jobs does not block replication on this thread.
-                tokio::task::coop::consume_budget().await;
-            }
+        for record in table.visible_to(peer.caller()) {
+            jobs.push(JobOverview::new(&view.summary(record), &context, peer));
+            // Yield regularly, so that listing a thousand jobs does not block replication on this thread.
+            tokio::task::coop::consume_budget().await;
         }
         jobs.sort_by_key(|job| {
             let health = &job.line.health;

@@ -65,9 +65,7 @@ pub struct LagsView {
 impl LagsView {
     pub(crate) fn new(peer: &PeerHandle) -> Self {
         let table = peer.jobs().view();
-        let living = table
-            .records()
-            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+        let living = table.visible_to(peer.caller());
         let lags = living.map(|record| {
             (
                 record.name.0.clone(),

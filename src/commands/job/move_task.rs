@@ -185,11 +185,7 @@ impl MoveView {
 /// Returns the peer that runs a task; `None` if none does.
 fn runner(record: &JobRecord, task: Task) -> Option<&NodeId> {
     let claim = record.claim.as_ref().filter(|claim| !claim.is_released)?;
-    if task == Task::Sink {
-        Some(&claim.owner)
-    } else {
-        claim.source.as_ref()
-    }
+    claim.peer_of(task)
 }
 
 impl AnswerText for MoveView {

@@ -17,6 +17,7 @@ use crate::core::ids::{Epoch, Generation, Incarnation, JobId, JobInstanceId, Job
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::Task;
 use crate::core::job::status::SinkStatus;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
@@ -250,6 +251,16 @@ pub struct Claim {
     pub last: Option<Box<LastProgress>>,
     #[serde(flatten)]
     pub extra: Extra,
+}
+
+impl Claim {
+    /// Returns the peer that runs `task`.
+    pub(crate) fn peer_of(&self, task: Task) -> Option<&NodeId> {
+        match task {
+            Task::Source => self.source.as_ref(),
+            Task::Sink => Some(&self.owner),
+        }
+    }
 }
 
 /// The source and target servers at the time of a job's first commit.

@@ -153,11 +153,7 @@ impl TaskBrief {
 }
 
 fn truncate(text: &str) -> String {
-    let mut end = text.len().min(BRIEF_ERROR_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    text[..text.floor_char_boundary(BRIEF_ERROR_BYTES_MAX)].to_owned()
 }
 
 #[cfg(test)]

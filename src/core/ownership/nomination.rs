@@ -120,16 +120,7 @@ impl Nomination {
                 .as_ref()
                 .is_some_and(|claim| claim.owner != self.me && !claim.is_released)
     }
-}
 
-/// Processes one event. The caller draws a new `random` value for each call.
-pub fn step(state: &Nomination, event: NominationEvent, now: Duration, random: u64) -> (Nomination, Vec<NominationEffect>) {
-    let mut next = state.clone();
-    let effects = next.advance(event, now, random);
-    (next, effects)
-}
-
-impl Nomination {
     /// An in-place [`step`], for a caller that steps a thousand jobs on each `TICK`.
     pub fn advance(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         let mut effects = Vec::new();
@@ -393,6 +384,13 @@ impl Nomination {
             above: self.epoch_seen(),
         });
     }
+}
+
+/// Processes one event. The caller draws a new `random` value for each call.
+pub fn step(state: &Nomination, event: NominationEvent, now: Duration, random: u64) -> (Nomination, Vec<NominationEffect>) {
+    let mut next = state.clone();
+    let effects = next.advance(event, now, random);
+    (next, effects)
 }
 
 #[cfg(test)]

@@ -76,9 +76,7 @@ impl Ranking {
         let at = self.eligible.iter().position(|(peer, _)| peer == id)?;
         Some(u32::try_from(at).unwrap_or(u32::MAX))
     }
-}
 
-impl Ranking {
     /// Explains why no peer is eligible, by listing each peer with its reason. Peers excluded by a rule come first.
     pub fn unplaced_reason(&self, task: Task) -> String {
         let words = [Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead];

@@ -139,7 +139,7 @@ impl LagClock {
     }
 }
 
-fn as_ms(time: Duration) -> u64 {
+pub(crate) fn as_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -24,6 +24,7 @@ use crate::core::link::recent_rate::RecentRate;
 use crate::core::link::wait_clock::WaitClock;
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::lag::as_ms;
 use crate::core::stream::lag::{BEHIND_MS, LagClock};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -525,10 +526,6 @@ impl State {
             SinkPhase::Streaming
         };
     }
-}
-
-fn as_ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn table(row: &CopyRow) -> TableProgress {

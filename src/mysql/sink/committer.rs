@@ -70,6 +70,11 @@ impl Committer {
         &mut self.session
     }
 
+    /// Runs a statement on the session that applies rows.
+    pub(crate) async fn execute(&mut self, sql: &str) -> Result<u64, Error> {
+        self.session.session().execute(sql).await
+    }
+
     /// Switches to another connection, and returns the previous one.
     pub(crate) fn replace_session(&mut self, session: ApplySession) -> ApplySession {
         std::mem::replace(&mut self.session, session)

@@ -100,7 +100,7 @@ impl<'a> TableManager<'a> {
         triggers::require_privilege(owner, &names).await?;
         ddl_session::relax_checks(session.session()).await?;
         let prepared = self.create_tables(tables, copy, created).await;
-        self.committer.session().session().execute(STRICT).await?;
+        self.committer.execute(STRICT).await?;
         let prepared = prepared?;
         self.check_triggers().await?;
         let copy_row = |plan: &CopyPlan| {

@@ -33,12 +33,7 @@ use crate::mysql::session::Session;
 async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
     compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
     credentials::permit(spec, Task::Source)?;
-    let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
-    let found = if is_exact {
-        Vec::new()
-    } else {
-        candidates(session, spec).await?
-    };
+    let found = candidates(session, spec).await?;
     let found: Vec<_> = found
         .into_iter()
         .filter(|table| session.allowed_schemas().allows(&table.schema))
@@ -106,12 +101,7 @@ async fn not_yet_created(session: &mut Session, spec: &JobSpec, named: &[Selecte
 /// Returns the tables that match the job's rules but are excluded because they look like tables of an online schema change
 /// tool.
 pub(crate) async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
-    let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
-    let found = if is_exact {
-        Vec::new()
-    } else {
-        candidates(session, spec).await?
-    };
+    let found = candidates(session, spec).await?;
     Ok(selection::skipped_helper_tables(&spec.tables, &spec.selection, &found))
 }
 
@@ -139,9 +129,8 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
 /// Whether `name` is a base table. `RENAME TABLE` also renames views, which are not replicated.
 async fn base_table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     let sql = format!(
-        "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND TABLE_TYPE <> 'VIEW'",
-        quote::text(&name.schema),
-        quote::text(&name.table)
+        "SELECT 1 FROM information_schema.TABLES WHERE {} AND TABLE_TYPE <> 'VIEW'",
+        quote::table_condition(name)
     );
     Ok(session.first::<u32>(sql).await?.is_some())
 }
@@ -255,9 +244,8 @@ pub(crate) async fn tables_in_schema(session: &mut Session, schema: &str) -> Res
 
 pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     let sql = format!(
-        "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        quote::text(&name.schema),
-        quote::text(&name.table)
+        "SELECT 1 FROM information_schema.TABLES WHERE {}",
+        quote::table_condition(name)
     );
     Ok(session.first::<u32>(sql).await?.is_some())
 }
@@ -268,8 +256,11 @@ pub(crate) async fn is_meta_schema(session: &mut Session, schema: &str) -> Resul
 }
 
 /// Returns all tables that may be replicated, which excludes system schemas and peer's own schemas
-/// (docs/algorithms/fenced-commit.md).
+/// (docs/algorithms/fenced-commit.md). Returns none if the job lists all its tables by name.
 async fn candidates(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
+    if spec.selection.is_empty() && !spec.tables.is_empty() {
+        return Ok(Vec::new());
+    }
     let own = own_schemas(session).await?;
     let skipped = own
         .iter()

@@ -322,11 +322,7 @@ impl<'a> ConflictResolver<'a> {
         {
             Ok(()) => Ok(true),
             Err(failure) if is_row_error(&failure) => {
-                self.committer
-                    .session()
-                    .session()
-                    .execute("ROLLBACK TO SAVEPOINT batch")
-                    .await?;
+                self.committer.execute("ROLLBACK TO SAVEPOINT batch").await?;
                 Ok(false)
             }
             Err(failure) => Err(self.committer.owner().explain(failure, statements).await),

@@ -600,10 +600,9 @@ impl RowWriter<'_> {
     async fn duplicate_condition(&mut self, after: &Row) -> Result<Option<String>, Error> {
         let schema = &self.sql.table().schema;
         let sql = format!(
-            "SELECT index_name, column_name, sub_part FROM information_schema.statistics WHERE table_schema = {} AND table_name = {} \
+            "SELECT index_name, column_name, sub_part FROM information_schema.statistics WHERE {} \
              AND non_unique = 0 ORDER BY index_name, seq_in_index",
-            quote::text(&schema.name.schema),
-            quote::text(&schema.name.table)
+            quote::table_condition(&schema.name)
         );
         let parts: Vec<(String, Option<String>, Option<u64>)> = self.control.rows(sql).await?;
         let mut keys: Vec<(String, Option<Vec<String>>)> = Vec::new();

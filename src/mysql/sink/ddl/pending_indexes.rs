@@ -22,7 +22,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::tables::create::table_condition;
 use crate::mysql::sink::tables::ddl_session;
 
 /// Pause before retrying after a lock wait timeout. Each attempt waits up to a minute for another session's lock on the table.
@@ -195,7 +194,7 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Commi
 async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> Result<(), Error> {
     let sql = format!(
         "SELECT DISTINCT index_name FROM information_schema.statistics WHERE {}",
-        table_condition(&table.name.schema, &table.name.table)
+        quote::table_condition(&table.name)
     );
     let present: Vec<String> = session.rows(sql).await?;
     let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());

@@ -107,7 +107,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         };
         copy.push(row?);
     }
-    committer.session().session().execute(STRICT).await?;
+    committer.execute(STRICT).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     let mut progress = change.progress_after(before, copy);
@@ -321,7 +321,7 @@ async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationT
         }
         let next = committer.committed().next();
         committer.write_origin_mark(&next).await?;
-        if committer.session().session().execute(&delete).await? < EMPTIED_ROWS {
+        if committer.execute(&delete).await? < EMPTIED_ROWS {
             return Ok(true);
         }
         committer.commit(&[], next, 0).await?;

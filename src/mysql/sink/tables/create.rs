@@ -313,7 +313,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
             "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \
              WHERE {} AND index_name = {} AND non_unique = 0 \
              ORDER BY seq_in_index",
-            table_condition(&name.schema, &name.table),
+            quote::table_condition(name),
             quote::text(&key.index)
         );
         // A key on a column prefix could treat two different rows of the source as one.
@@ -324,14 +324,6 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
         }
     }
     Ok(mismatches)
-}
-
-pub(crate) fn table_condition(schema: &str, table: &str) -> String {
-    format!(
-        "table_schema = {} AND table_name = {}",
-        quote::text(schema),
-        quote::text(table)
-    )
 }
 
 #[cfg(test)]

@@ -161,12 +161,7 @@ impl<'a> MultipartTransaction<'a> {
 
     /// Applies a part as SQL after the server rejected its row events, so that the server reports what is wrong with the rows.
     async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
-        self.writer
-            .committer
-            .session()
-            .session()
-            .execute("ROLLBACK TO SAVEPOINT part")
-            .await?;
+        self.writer.committer.execute("ROLLBACK TO SAVEPOINT part").await?;
         let limits = self.writer.committer.session().limits();
         let statements = self.writer.tables.statements(part, PREFER_SQL, limits)?;
         match self.writer.committer.session().execute(&statements).await {
@@ -180,12 +175,7 @@ impl<'a> MultipartTransaction<'a> {
     }
 
     async fn apply_row_by_row(&mut self, part: &Group) -> Result<(), Error> {
-        self.writer
-            .committer
-            .session()
-            .session()
-            .execute("ROLLBACK TO SAVEPOINT part")
-            .await?;
+        self.writer.committer.execute("ROLLBACK TO SAVEPOINT part").await?;
         let gtid = gtid_of(part);
         let mut conflicts = std::mem::take(&mut self.state.conflicts);
         let outcome = self

@@ -172,9 +172,8 @@ impl KeyOracle {
 
 async fn source_types(session: &mut Session, table: &TableName) -> Result<SourceTypes, Error> {
     let sql = format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, COLLATION_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        quote::text(&table.schema),
-        quote::text(&table.table)
+        "SELECT COLUMN_NAME, DATA_TYPE, COLLATION_NAME FROM information_schema.COLUMNS WHERE {}",
+        quote::table_condition(table)
     );
     let rows = session.rows::<(String, String, Option<String>)>(sql).await?;
     Ok(rows
