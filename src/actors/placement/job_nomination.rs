@@ -33,6 +33,7 @@ use crate::core::stable_hash::hash64;
 use crate::gossip::keys::Departure;
 use crate::gossip::view::PeerFacts;
 
+#[derive(Default)]
 pub(crate) struct JobNomination {
     pub state: Nomination,
     node: NodeId,
@@ -63,18 +64,7 @@ impl JobNomination {
         Self {
             state,
             node,
-            record: None,
-            run: None,
-            spec: None,
-            primaries: Vec::new(),
-            runs_with: None,
-            is_changed: false,
-            seen: None,
-            seen_sync: FirstSync::default(),
-            reason: Redactable::default(),
-            failure: None,
-            placed: None,
-            explanations: Explanations::default(),
+            ..Self::default()
         }
     }
 

@@ -45,7 +45,7 @@ pub enum FoldError {
 }
 
 /// The folded changes of one table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableEffect {
     pub table: SchemaId,
     /// Deleted rows: their first before images.
@@ -72,13 +72,7 @@ impl TableEffect {
     pub fn new(table: SchemaId) -> Self {
         Self {
             table,
-            deletes: Vec::new(),
-            updates: Vec::new(),
-            passing: None,
-            inserts: Vec::new(),
-            partials: Vec::new(),
-            is_uncountable: false,
-            in_order: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -9,22 +9,20 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::redactable::Redactable;
 
 /// The severity of a finding, in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Severity {
     Ok,
     /// The job can run, but an operator should know about the finding.
     Warn,
+    #[strum(serialize = "FAIL")]
     Fail,
 }
 
 impl Severity {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warn => "warn",
-            Self::Fail => "FAIL",
-        }
+        self.into()
     }
 }
 

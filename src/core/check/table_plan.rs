@@ -54,9 +54,8 @@ pub struct ColumnPlan {
 impl TablesPlan {
     pub fn unknown(faults: Vec<Fault>) -> Self {
         Self {
-            tables: None,
             faults,
-            own: Vec::new(),
+            ..Self::default()
         }
     }
 

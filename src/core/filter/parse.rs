@@ -38,12 +38,9 @@ pub struct Parsed {
 pub fn parse(text: &str) -> Result<Parsed, ParseError> {
     let mut parser = Parser {
         tokens: tokens(text)?,
-        at: 0,
-        depth: 0,
-        chain: 0,
-        names: Vec::new(),
         places: HashMap::new(),
         end: text.chars().count() + 1,
+        ..Parser::default()
     };
     let expr = parser.or()?;
     match parser.tokens.get(parser.at) {
@@ -55,6 +52,7 @@ pub fn parse(text: &str) -> Result<Parsed, ParseError> {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct Parser {
     pub(crate) tokens: Vec<(usize, FilterToken)>,
     pub(crate) at: usize,

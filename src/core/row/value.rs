@@ -204,10 +204,7 @@ fn date(raw: &[u8]) -> DateTimeValue {
         year: low16(packed >> 9),
         month: low8(packed >> 5 & 15),
         day: low8(packed & 31),
-        hours: 0,
-        minutes: 0,
-        seconds: 0,
-        micros: 0,
+        ..DateTimeValue::default()
     }
 }
 

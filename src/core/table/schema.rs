@@ -34,7 +34,7 @@ impl fmt::Display for TableName {
 }
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SchemaId(pub u32);
 

@@ -48,10 +48,8 @@ impl NextProgress {
             fingerprint: progress.fingerprint.clone(),
             position: progress.position.clone(),
             acknowledged: progress.acknowledged.clone(),
-            origin: Origin::default(),
-            copied: None,
-            edit: None,
             replaced: Some(Box::new(progress)),
+            ..Self::default()
         }
     }
 

@@ -122,7 +122,7 @@ impl TargetTable {
 }
 
 /// The tables by their number in the stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TargetTables {
     tables: Vec<Option<TargetTable>>,
     /// The same tables, for refolding the transactions of a group that had a conflict.
@@ -141,15 +141,11 @@ pub struct TargetTables {
 impl TargetTables {
     pub(crate) fn new(protected: ProtectedSchemas, spec: &MysqlSink) -> Self {
         Self {
-            tables: Vec::new(),
-            folding: GroupTables::default(),
-            policy: ConflictPolicy::default(),
             protected,
             drops_triggers: spec.drop_triggers,
             existing_table: spec.existing_table,
             is_minimal_known: true,
-            may_be_minimal: false,
-            needs_full_images: false,
+            ..Self::default()
         }
     }
 

@@ -59,7 +59,7 @@ struct OpenTransaction {
     origin: Origin,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Assembler {
     /// `host:port` of the source, for errors.
     address: String,
@@ -94,18 +94,8 @@ impl Assembler {
         Self {
             address,
             scope,
-            maps: TableMaps::default(),
-            marks: TransactionMarks::default(),
-            open: None,
-            prepared: PreparedTransactions::default(),
-            ready: VecDeque::new(),
-            skips: TransactionSet::default(),
-            unconverted: None,
-            unchecked: None,
             meta_schema: META_SCHEMA_DEFAULT.to_owned(),
-            reverse_job: None,
-            is_observing: false,
-            details: None,
+            ..Self::default()
         }
     }
 
