@@ -43,8 +43,8 @@ pub enum FlowError {
     #[error("no data received from the other peer for {limit:?}, although it should send a frame every second")]
     Silent { limit: Duration },
     /// The other peer closed the stream without a reason.
-    #[error("the stream ended while {while_}")]
-    Ended { while_: &'static str },
+    #[error("the stream ended while {0}")]
+    Ended(&'static str),
     /// A downstream stage ended first. Its own error gives the reason.
     #[error(transparent)]
     StageEnded(#[from] ChannelClosed),
@@ -90,7 +90,7 @@ pub enum FlowError {
     StopTimedOut { limit: Duration },
     /// The flow panicked or its actor died, because of a bug or unexpected input. Nothing is partially committed.
     #[error("{}", self.message())]
-    Died { reason: Redactable },
+    Died(Redactable),
 }
 
 /// A database-independent description of an error from a source or target. Each kind of database converts its errors to this
@@ -181,7 +181,7 @@ impl FlowError {
             Self::Link(error) => error.disposition(),
             Self::Wire(error) => error.disposition(),
             Self::Reported { report, .. } => report.class,
-            Self::Silent { .. } | Self::Ended { .. } | Self::StageEnded(_) | Self::StopTimedOut { .. } | Self::Died { .. } => {
+            Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } | Self::Died(_) => {
                 Disposition::Retry
             }
             Self::OutOfOrder { .. } | Self::TooLarge { .. } | Self::Refused(_) | Self::Completed => Disposition::Fatal,
@@ -203,11 +203,11 @@ impl FlowError {
             Self::Wire(_) => ErrorCode::MalformedPeerMessage,
             Self::Completed => ErrorCode::JobCompleted,
             Self::Silent { .. } => ErrorCode::StreamSilent,
-            Self::Ended { .. } | Self::StageEnded(_) => ErrorCode::StreamEnded,
+            Self::Ended(_) | Self::StageEnded(_) => ErrorCode::StreamEnded,
             Self::OutOfOrder { .. } => ErrorCode::OutOfOrder,
             Self::TooLarge { .. } => ErrorCode::RowTooLarge,
             Self::StopTimedOut { .. } => ErrorCode::StopTimedOut,
-            Self::Died { .. } => ErrorCode::TaskDied,
+            Self::Died(_) => ErrorCode::TaskDied,
             Self::Relocated { .. } => ErrorCode::SinkRelocated,
             Self::XaTooLarge { .. } => ErrorCode::XaTooLarge,
             Self::Store(error) => error.fault().code,
@@ -221,7 +221,7 @@ impl FlowError {
             Self::Database(failure) => failure.message.clone(),
             Self::Reported { peer, report } => redactable!("the source task at `{peer}` ended: {}", report.text),
             Self::Refused(faults) => format_faults(faults),
-            Self::Died { reason } => redactable!("the task died: {}", reason),
+            Self::Died(reason) => redactable!("the task died: {}", reason),
             other => other.to_string().into(),
         }
     }
@@ -234,11 +234,11 @@ impl FlowError {
             Self::Refused(faults) => joined(faults, |fault| fault.fix.clone()),
             Self::FenceLost(_) => LostFence::FIX.into(),
             Self::Link(error) => error.fault().fix,
-            Self::Silent { .. } | Self::Ended { .. } | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
+            Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
                 "No action needed: the job retries automatically. Check the network between the two peers if this persists."
                     .into()
             }
-            Self::Wire(_) | Self::OutOfOrder { .. } | Self::Died { .. } => BUG_ADVICE.into(),
+            Self::Wire(_) | Self::OutOfOrder { .. } | Self::Died(_) => BUG_ADVICE.into(),
             Self::Completed => {
                 "No action needed. `peer purge` removes the job; a new job with start = { gtid = … } can continue from this \
                  position."

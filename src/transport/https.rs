@@ -137,7 +137,7 @@ fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyEr
 
 fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, KeyError> {
     let chain = certificates_in(certificate)?;
-    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| KeyError::unusable(private_key, error.to_string()))?;
+    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| KeyError::unusable(private_key, error))?;
     let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
     certified.map(Arc::new).map_err(|error| {
         KeyError::unusable(

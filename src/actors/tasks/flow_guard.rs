@@ -44,10 +44,10 @@ impl FlowGuard {
                 }
             };
             ended(joined.unwrap_or_else(|error| {
-                Err(FlowError::Died {
+                Err(FlowError::Died(
                     // Mark the panic message as sensitive, because it may contain row data.
-                    reason: Redactable::sensitive(error.to_string()),
-                })
+                    Redactable::sensitive(error.to_string()),
+                ))
             }));
         });
         Self {

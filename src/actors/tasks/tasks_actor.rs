@@ -69,10 +69,8 @@ impl TasksState {
     async fn start_sink(&mut self, start: StartSink, myself: &ActorRef<TasksMsg>) -> Result<(), ActorProcessingErr> {
         let name = start.job.name.clone();
         if self.stopping.is_some() || self.sinks.get(&name).is_some_and(LocalSink::is_running) {
-            let report = FlowError::Died {
-                reason: "another sink task of the job is still shutting down on this peer".into(),
-            }
-            .report(self.me.wall_text());
+            let report = FlowError::Died("another sink task of the job is still shutting down on this peer".into())
+                .report(self.me.wall_text());
             self.notify_placement(PlacementMsg::Ended {
                 job: start.job,
                 disposition: Some(Disposition::Retry),
@@ -321,21 +319,11 @@ impl TasksState {
     fn child_died(&mut self, cell: &ractor::ActorCell, why: &str) {
         let sink = self.sinks.values().find(|sink| sink.is_run_by(cell));
         if let Some(job) = sink.map(|sink| sink.job().clone()) {
-            self.sink_ended(
-                &job,
-                Err(FlowError::Died {
-                    reason: Redactable::sensitive(why),
-                }),
-            );
+            self.sink_ended(&job, Err(FlowError::Died(Redactable::sensitive(why))));
         }
         let source = self.sources.values().find(|source| source.actor.get_id() == cell.get_id());
         if let Some(subscription) = source.map(|source| source.subscription.clone()) {
-            self.source_ended(
-                &subscription,
-                &Err(FlowError::Died {
-                    reason: Redactable::sensitive(why),
-                }),
-            );
+            self.source_ended(&subscription, &Err(FlowError::Died(Redactable::sensitive(why))));
         }
     }
 }

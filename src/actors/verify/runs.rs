@@ -52,9 +52,8 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval at which the report is saved on the target. It bounds the work that is repeated after an interruption.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) const NOT_HERE: FlowError = FlowError::Ended {
-    while_: "both sides were being compared, because the job no longer runs on this peer",
-};
+pub(super) const NOT_HERE: FlowError =
+    FlowError::Ended("both sides were being compared, because the job no longer runs on this peer");
 
 /// The running or most recent comparison of each job on this peer. Clones share the same state.
 #[derive(Clone, Default)]
@@ -315,12 +314,12 @@ impl Verifications {
             let spec = Arc::clone(&spec);
             let known = known.clone();
             Box::pin(async move {
-                let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
-                    while_: "both sides were being compared, because the job is switching to another source server",
-                })?;
-                let mut outcome = Err(FlowError::Ended {
-                    while_: "both sides were being compared, because no peer may run the source task",
-                });
+                let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended(
+                    "both sides were being compared, because the job is switching to another source server",
+                ))?;
+                let mut outcome = Err(FlowError::Ended(
+                    "both sides were being compared, because no peer may run the source task",
+                ));
                 for source in source_peers(&peer, &spec) {
                     outcome = known
                         .ask_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows)
@@ -356,9 +355,7 @@ impl Verifications {
             table: Json::new(table.clone()),
             rows: Json::new(rows.clone()),
         };
-        let gone = || FlowError::Ended {
-            while_: "both sides were being compared, because the peer that runs the source task is gone",
-        };
+        let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
         let answered = timeout(
             DIGEST_TIMEOUT,
             me.endpoint().request(me.address_of(source).ok_or_else(gone)?, &question),
@@ -561,8 +558,7 @@ async fn run(
     let ended = loop {
         tokio::select! {
             ended = &mut comparing => break ended,
-            () = stop.cancelled() => break Err(FlowError::Ended { while_:
-                "both sides were being compared, because an operator stopped the comparison" }),
+            () = stop.cancelled() => break Err(FlowError::Ended("both sides were being compared, because an operator stopped the comparison")),
             _ = ticks.tick() => {}
         }
         if !is_comparable(&peer, &job.name).await {

@@ -172,9 +172,7 @@ impl RecordColumn {
     }
 
     fn label(&self, index: u16) -> Result<Option<&str>, ValueError> {
-        const UNKNOWN: ValueError = ValueError::Content {
-            expected: "the index of an ENUM or SET member",
-        };
+        const UNKNOWN: ValueError = ValueError::Content("the index of an ENUM or SET member");
         let labels = members(self.kind()).unwrap_or_default();
         let label = |at: usize| labels.get(at).map(String::as_str).ok_or(UNKNOWN);
         usize::from(index).checked_sub(1).map(label).transpose()

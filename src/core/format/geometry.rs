@@ -16,9 +16,7 @@ const TYPES: [&str; 7] = [
 ];
 /// Maximum nesting depth, to prevent a stack overflow. The value is an estimate far above that of real data.
 const DEPTH_MAX: usize = 200;
-const DAMAGED: ValueError = ValueError::Content {
-    expected: "a geometry in WKB format",
-};
+const DAMAGED: ValueError = ValueError::Content("a geometry in WKB format");
 
 /// A spatial value. Empty if the `oversized` policy omitted it.
 #[derive(Clone, Copy, Debug)]

@@ -37,9 +37,7 @@ impl JsonDiff<'_> {
 pub fn read(mut bytes: &[u8]) -> Result<Vec<JsonDiff<'_>>, ValueError> {
     let mut diffs = Vec::new();
     while !bytes.is_empty() {
-        diffs.push(next(&mut bytes).ok_or(ValueError::Content {
-            expected: "a partial JSON update",
-        })?);
+        diffs.push(next(&mut bytes).ok_or(ValueError::Content("a partial JSON update"))?);
     }
     Ok(diffs)
 }

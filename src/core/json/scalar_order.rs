@@ -10,9 +10,7 @@ use crate::core::row::value::ValueError;
 /// Separates the type letters of array elements from those of object members.
 pub(crate) const PARTS_MARK: u8 = b'|';
 
-const TYPE_MISMATCH: ValueError = ValueError::Content {
-    expected: "one type for each value in the JSON text",
-};
+const TYPE_MISMATCH: ValueError = ValueError::Content("one type for each value in the JSON text");
 
 struct Container {
     is_object: bool,

@@ -26,18 +26,14 @@ pub const TYPE_CODES: [(&str, char); 11] = [
 /// The letter for opaque values, whose text includes their column type, as in `base64:type15:AP8=`.
 pub const OPAQUE_CODE: char = 'o';
 
-const TYPE_MISMATCH: ValueError = ValueError::Content {
-    expected: "JSON text that matches the types of its values",
-};
+const TYPE_MISMATCH: ValueError = ValueError::Content("JSON text that matches the types of its values");
 
 /// Parses a document from its text and its type letters, which are in text order or in the format of `core::json::scalar_order`.
 ///
 /// # Errors
 /// The text is not JSON in the server's output format, or the letters do not match its scalars.
 pub fn parse(text: &[u8], letters: &[u8]) -> Result<JsonTree, ValueError> {
-    let text = std::str::from_utf8(text).map_err(|_| ValueError::Content {
-        expected: "JSON text in UTF-8",
-    })?;
+    let text = std::str::from_utf8(text).map_err(|_| ValueError::Content("JSON text in UTF-8"))?;
     let sorted;
     let letters = if letters.contains(&PARTS_MARK) {
         sorted = in_text_order(text.as_bytes(), letters)?;

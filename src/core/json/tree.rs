@@ -97,7 +97,7 @@ pub(crate) fn decimal_value(text: &str) -> Result<JsonTree, ValueError> {
 }
 
 const fn corrupt(expected: &'static str) -> ValueError {
-    ValueError::Content { expected }
+    ValueError::Content(expected)
 }
 
 fn decode(kind: u8, bytes: &[u8], depth: usize, values_left: &mut usize) -> Result<JsonTree, ValueError> {

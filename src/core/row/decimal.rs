@@ -16,12 +16,10 @@ const DIGIT_BYTES: [u8; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 /// Returns the text with all digits of the scale, such as `-1.50`.
 pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, ValueError> {
     let Some(whole) = precision.checked_sub(scale) else {
-        return Err(invalid_content("a scale within the precision"));
+        return Err(ValueError::Content("a scale within the precision"));
     };
     let mut bytes = raw.to_vec();
-    let Some(first) = bytes.first_mut() else {
-        return Err(ValueError::Length { expected: 1, found: 0 });
-    };
+    let first = bytes.first_mut().ok_or(ValueError::Length { expected: 1, found: 0 })?;
     let is_negative = *first & 0x80 == 0;
     *first ^= 0x80;
     if is_negative {
@@ -47,10 +45,6 @@ pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, Va
     Ok([sign, before, point, after].concat())
 }
 
-fn invalid_content(expected: &'static str) -> ValueError {
-    ValueError::Content { expected }
-}
-
 fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a [u8], ValueError> {
     if group == 0 {
         return Ok(bytes);
@@ -62,7 +56,7 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
     let value = value.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
     let limit = 10u64.pow(u32::from(group));
     if value >= limit {
-        return Err(invalid_content("decimal digits"));
+        return Err(ValueError::Content("decimal digits"));
     }
     // Adding `limit` prepends a 1, which preserves the leading zeros and is then sliced off. This is much cheaper than
     // `write!` with a width.
@@ -87,9 +81,7 @@ pub(crate) fn precision_of(text: &str) -> Option<(u8, u8)> {
 /// # Errors
 /// The text is not a decimal of that precision and scale.
 pub(crate) fn push(out: &mut Vec<u8>, text: &[u8], precision: u8, scale: u8) -> Result<(), ValueError> {
-    const EXPECTED: ValueError = ValueError::Content {
-        expected: "a decimal of the column's precision",
-    };
+    const EXPECTED: ValueError = ValueError::Content("a decimal of the column's precision");
     let (is_negative, digits) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let point = digits.iter().position(|byte| *byte == b'.').unwrap_or(digits.len());
     let whole = &digits[..point];

@@ -61,7 +61,7 @@ pub(crate) fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
 }
 
 const fn corrupt(expected: &'static str) -> ValueError {
-    ValueError::Content { expected }
+    ValueError::Content(expected)
 }
 
 /// Offsets and counts take two bytes in small containers, four in large ones.

@@ -15,8 +15,8 @@ pub enum ValueError {
     #[error("invalid value: expected {expected} bytes, found {found}")]
     Length { expected: usize, found: usize },
     /// The length is valid, but the content is not.
-    #[error("invalid value: expected {expected}")]
-    Content { expected: &'static str },
+    #[error("invalid value: expected {0}")]
+    Content(&'static str),
 }
 
 impl ValueError {
@@ -157,15 +157,11 @@ impl<'a> Value<'a> {
             }
             ColumnKind::Json => Self::Json(jsonb::to_text(raw)?),
             ColumnKind::Enum { .. } => {
-                Self::Enum(u16::try_from(little_endian(raw)).map_err(|_| invalid_content("an ENUM index"))?)
+                Self::Enum(u16::try_from(little_endian(raw)).map_err(|_| ValueError::Content("an ENUM index"))?)
             }
             ColumnKind::Set { .. } => Self::Set(little_endian(raw)),
         })
     }
-}
-
-fn invalid_content(expected: &'static str) -> ValueError {
-    ValueError::Content { expected }
 }
 
 fn array<const N: usize>(raw: &[u8]) -> Result<[u8; N], ValueError> {
@@ -246,7 +242,7 @@ pub(crate) fn packed_time(is_negative: bool, packed: u64, micros: u32) -> TimeVa
 fn date_time(raw: &[u8]) -> Result<DateTimeValue, ValueError> {
     let packed = big_endian(&raw[..5])
         .checked_sub(1 << 39)
-        .ok_or(invalid_content("a date and time that is not negative"))?;
+        .ok_or(ValueError::Content("a date and time that is not negative"))?;
     Ok(packed_date_time(
         packed,
         fraction_micros(big_endian(&raw[5..]), raw.len() - 5),

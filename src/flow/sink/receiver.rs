@@ -130,9 +130,7 @@ async fn receive(
         let frame = timeout(SILENCE_MAX, frames.recv_frame())
             .await
             .map_err(|_| FlowError::Silent { limit: SILENCE_MAX })??;
-        let frame = frame.ok_or(FlowError::Ended {
-            while_: "the sink task was receiving",
-        })?;
+        let frame = frame.ok_or(FlowError::Ended("the sink task was receiving"))?;
         if matches!(frame.kind, DATA | DATA_PIECE) {
             if let Some(body) = pieces.push(frame)? {
                 forward_batch(body, items, meter).await?;

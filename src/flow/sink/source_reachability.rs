@@ -98,7 +98,7 @@ mod tests {
         let (ask, times) = asked(Some("bj-1"));
         for _ in 0..5 {
             reachability.failed(&SILENT);
-            reachability.failed(&FlowError::Ended { while_: "serving" });
+            reachability.failed(&FlowError::Ended("serving"));
             assert!(reachability.relocate(&ask).await.is_ok());
         }
         assert_eq!(times.load(Ordering::Relaxed), 0);

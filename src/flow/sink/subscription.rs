@@ -106,9 +106,7 @@ pub(crate) async fn run<S: Sink>(
         StreamEnd::Drained => Ok(SubscriptionEnd::SourceFailed(match receiving.join_next().await {
             Some(Ok(Err(error))) => error,
             Some(Err(panicked)) if panicked.is_panic() => std::panic::resume_unwind(panicked.into_panic()),
-            _ => FlowError::Ended {
-                while_: "the sink task was receiving",
-            },
+            _ => FlowError::Ended("the sink task was receiving"),
         })),
     }
 }

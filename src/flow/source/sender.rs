@@ -304,9 +304,7 @@ impl Sender {
         if self.with_keepalive(room).await? {
             Ok(())
         } else {
-            Err(FlowError::Ended {
-                while_: "the sender waited for credit",
-            })
+            Err(FlowError::Ended("the sender waited for credit"))
         }
     }
 

@@ -293,9 +293,9 @@ impl<'a> Applier<'a> {
         self.target.tables().set_policy(self.job.limits.conflict_policy());
         if self.target.tables().needs_full_images() && !were_needed {
             self.complete_all().await?;
-            return Err(FlowError::Ended {
-                while_: "rows were arriving with minimal images, but the new conflict policy needs full images",
-            });
+            return Err(FlowError::Ended(
+                "rows were arriving with minimal images, but the new conflict policy needs full images",
+            ));
         }
         self.accept_minimal_images();
         Ok(())

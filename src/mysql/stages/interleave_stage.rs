@@ -134,7 +134,7 @@ impl InterleaveStage {
             let takes_events = !self.is_over && !waits;
             tokio::select! {
                 events = self.args.events.recv(), if takes_events => {
-                    let events = events.ok_or(FlowError::Ended { while_: "the binlog was read" })?;
+                    let events = events.ok_or(FlowError::Ended("the binlog was read"))?;
                     for mut event in events.into_item() {
                         self.inspect(&mut event).await?;
                         self.args.interleaver.push(event, &mut items).await?;
@@ -168,7 +168,7 @@ impl InterleaveStage {
                     self.emit(&mut items).await?;
                 }
                 changed = self.args.heartbeats.changed() => {
-                    changed.map_err(|_| FlowError::Ended { while_: "the source's clock was read" })?;
+                    changed.map_err(|_| FlowError::Ended("the source's clock was read"))?;
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
                     self.report().await?;

@@ -168,7 +168,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         // error.
         sent = join_next(&mut sender) => match sent {
             _ if watches.view.borrow().is_over || stop.is_cancelled() => Ok(()),
-            sent => sent.and(Err(FlowError::Ended { while_: "the source was read" })),
+            sent => sent.and(Err(FlowError::Ended("the source was read"))),
         },
         failed = running => {
             let Err(error) = failed;

@@ -544,9 +544,9 @@ impl<'a> TableComparison<'a> {
     async fn abort_if_recopied(&mut self) -> Result<(), FlowError> {
         self.is_copied_again = (self.args.is_copied_again)(self.table.name.clone()).await?;
         if self.is_copied_again {
-            Err(FlowError::Ended {
-                while_: "both sides were being compared, because the table is being copied again",
-            })
+            Err(FlowError::Ended(
+                "both sides were being compared, because the table is being copied again",
+            ))
         } else {
             Ok(())
         }
@@ -749,11 +749,9 @@ impl<'a> TableComparison<'a> {
             }
         }));
         Box::pin(async move {
-            asking.await.unwrap_or_else(|error| {
-                Err(FlowError::Died {
-                    reason: Redactable::sensitive(error.to_string()),
-                })
-            })
+            asking
+                .await
+                .unwrap_or_else(|error| Err(FlowError::Died(Redactable::sensitive(error.to_string()))))
         })
     }
 }
@@ -839,13 +837,13 @@ pub(crate) async fn await_applied(applied_now: &GetApplied, executed: &Transacti
     let mut since = Instant::now();
     loop {
         let Some(applied) = applied_now() else {
-            return Err(FlowError::Ended {
-                while_: "both sides were being compared, because the job no longer runs on this peer",
-            });
+            return Err(FlowError::Ended(
+                "both sides were being compared, because the job no longer runs on this peer",
+            ));
         };
-        let executed = executed.comparable_with(&applied.executed).ok_or(FlowError::Ended {
-            while_: "both sides were being compared, because the source account cannot read the binary log position",
-        })?;
+        let executed = executed.comparable_with(&applied.executed).ok_or(FlowError::Ended(
+            "both sides were being compared, because the source account cannot read the binary log position",
+        ))?;
         let left = executed.subtract(&applied.executed);
         if left != missing {
             (missing, since) = (left, Instant::now());

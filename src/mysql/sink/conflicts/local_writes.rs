@@ -118,9 +118,7 @@ impl LocalWrites {
         };
         let following = tokio::spawn(async move {
             tokio::try_join!(pump.run(&mut reader), noting)?;
-            Err(FlowError::Ended {
-                while_: "the target's own changes were being read",
-            })
+            Err(FlowError::Ended("the target's own changes were being read"))
         });
         Ok(Self {
             journal,

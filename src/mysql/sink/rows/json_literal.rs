@@ -193,9 +193,7 @@ fn push_opaque(sql: &mut String, tree: &JsonTree, kind: u8, bytes: &[u8]) -> Res
         column_type::LONG_BLOB => write!(sql, "{}", from_bytes("LONGBLOB", bytes)),
         column_type::STRING => write!(sql, "{}", from_bytes(&format!("BINARY({})", bytes.len()), bytes)),
         _ => {
-            return Err(ValueError::Content {
-                expected: "json with column types that SQL can express",
-            });
+            return Err(ValueError::Content("json with column types that SQL can express"));
         }
     };
     Ok(())
