@@ -45,18 +45,6 @@ impl RunFile {
         sync_folder(&path)
     }
 
-    /// Reads the file in `dir`. Returns `None` if no peer has run there, or the last one exited cleanly.
-    pub fn read(dir: &Path) -> Result<Option<Self>, StoreError> {
-        let path = dir.join(RUN_FILE_NAME);
-        let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed("read", &path, &error)),
-        };
-        let decoded = serde_json::from_slice(&bytes);
-        decoded.map(Some).map_err(|error| failed("read", &path, &error.into()))
-    }
-
     /// Removes the file from `dir`. A missing file is not an error.
     pub fn remove(dir: &Path) -> Result<(), StoreError> {
         let path = dir.join(RUN_FILE_NAME);
