@@ -6,6 +6,7 @@
 use std::fmt::Write;
 
 use clap::Args;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -141,12 +142,8 @@ fn side_by_side(conflict: &Conflict) -> Vec<Vec<String>> {
         conflict.incoming.after.as_ref(),
         conflict.found.first(),
     ];
-    let mut names: Vec<&String> = Vec::new();
-    for (name, _) in images.iter().flatten().flat_map(|image| &image.0) {
-        if !names.contains(&name) {
-            names.push(name);
-        }
-    }
+    let columns = images.iter().flatten().flat_map(|image| &image.0);
+    let names: Vec<&String> = columns.map(|(name, _)| name).unique().collect();
     let row = |name: &String| {
         let values = images
             .iter()

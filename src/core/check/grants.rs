@@ -3,6 +3,7 @@
 //! Derived from the job file alone, because the accounts may not exist yet. `mysql::preflight` checks privileges against the same
 //! lists, and the test bed runs the printed statements, so the output, the checks and the actual requirements cannot drift apart.
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::cutover::failback::failback;
@@ -314,14 +315,9 @@ impl AccountGrants {
 
 /// Removes duplicate scopes. `*.*` subsumes all others.
 fn scopes(found: impl Iterator<Item = String>) -> Vec<String> {
-    let mut scopes: Vec<String> = Vec::new();
-    for scope in found {
-        if scope == EVERYTHING {
-            return vec![scope];
-        }
-        if !scopes.contains(&scope) {
-            scopes.push(scope);
-        }
+    let scopes: Vec<String> = found.unique().collect();
+    if scopes.iter().any(|scope| scope == EVERYTHING) {
+        return vec![EVERYTHING.to_owned()];
     }
     scopes
 }
