@@ -35,10 +35,9 @@ use crate::node::components::LoopGroup;
 use crate::node::flags::NodeFlags;
 use crate::node::parts::{Listeners, RunningNode};
 use crate::store::run_file::RunFile;
-use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::terminal;
+use crate::telemetry::{log, terminal};
 use crate::transport::error::own_revocation;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

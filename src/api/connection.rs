@@ -3,13 +3,12 @@
 //! `bounded_listener` accepts from a `ListenSocket` and gives each connection a slot. The TLS handshake happens in the first read
 //! or write, so a client with a slow handshake delays only itself.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use axum::serve::Listener;
 use rustls::ServerConfig;

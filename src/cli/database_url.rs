@@ -3,14 +3,11 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::commands::error::CommandError;
-use crate::commands::error::CommandErrorKind;
+use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::secrets;
 use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::fault::Faults;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::TlsMode;
+use crate::core::fault::{Fault, Faults};
+use crate::core::job::spec::{DatabaseSpec, TlsMode};
 
 const FORM: &str = "mysql://USER@HOST[:PORT]/SCHEMA";
 

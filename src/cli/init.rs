@@ -13,9 +13,7 @@ use crate::commands::error::CommandError;
 use crate::config::job::parse_job;
 use crate::core::ids::JobName;
 use crate::core::job::job_file::inline;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::SinkSpec;
-use crate::core::job::spec::StartPoint;
+use crate::core::job::spec::{JobSpec, SinkSpec, StartPoint};
 use crate::telemetry::terminal;
 
 const HELP: &str = "Example: peer init mysql://db1/shop mysql://db2/shop

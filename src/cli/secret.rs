@@ -10,8 +10,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
-use crate::config::secrets;
-use crate::config::secrets::{ListedSecret, NewPassword, SecretError, SecretStore, fingerprint, parse_endpoint};
+use crate::config::secrets::{self, ListedSecret, NewPassword, SecretError, SecretStore, fingerprint, parse_endpoint};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::mysql::login::server_certificate;

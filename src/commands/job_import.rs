@@ -3,30 +3,18 @@
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::server_certificate;
-use crate::actors::requests::job_overlap::share_target;
-use crate::actors::requests::job_overlap::writers_of_cluster;
+use crate::actors::requests::job_overlap::{share_target, writers_of_cluster};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::error::CommandError;
 use crate::commands::known_databases::jobs_of;
 use crate::core::access::role::Role;
 use crate::core::check::finding::Finding;
-use crate::core::check::overlap;
-use crate::core::check::overlap::JobTableInfo;
+use crate::core::check::overlap::{self, JobTableInfo};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::job_file::JobFile;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::ExistingTable;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::REDACTED;
-use crate::core::job::spec::Secret;
-use crate::core::job::spec::SinkSpec;
-use crate::core::job::spec::Task;
-use crate::core::job::spec::TlsMode;
-use crate::core::job::spec::address;
-use crate::core::scope::selection::TablePattern;
-use crate::core::scope::selection::choose_one;
-use crate::core::scope::selection::rules_of;
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, REDACTED, Secret, SinkSpec, Task, TlsMode, address};
+use crate::core::scope::selection::{TablePattern, choose_one, rules_of};
 
 /// Replaces redacted passwords by those of the existing job.
 ///

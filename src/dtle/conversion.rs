@@ -2,8 +2,7 @@
 
 use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::fault::Faults;
+use crate::core::fault::{Fault, Faults};
 use crate::core::job::job_file::JobFile;
 
 /// Maximum number of faults to list. A file with more warnings than this is refused.

@@ -19,10 +19,8 @@ use regex::Regex;
 
 use crate::config::job::parse_converted_job;
 use crate::core::check::finding::Finding;
-use crate::core::fault::Fault;
-use crate::core::fault::Faults;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::StartPoint;
+use crate::core::fault::{Fault, Faults};
+use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::{DocumentNode, Fields};
 pub(crate) use crate::dtle::placement::side_of;

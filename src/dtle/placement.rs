@@ -3,11 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::core::error_code::ErrorCode;
-use crate::core::job::job_file::JobFile;
-use crate::core::job::job_file::format_ms;
-use crate::core::job::spec::Affinity;
-use crate::core::job::spec::Constraint;
-use crate::core::job::spec::Task;
+use crate::core::job::job_file::{JobFile, format_ms};
+use crate::core::job::spec::{Affinity, Constraint, Task};
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::{AtLine, DocumentNode, Fields};
 

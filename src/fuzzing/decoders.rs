@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::core::json::diff;
-use crate::core::json::text;
 use crate::core::json::tree::{JsonTree, normal_form};
+use crate::core::json::{diff, text};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;

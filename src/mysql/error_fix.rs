@@ -8,8 +8,7 @@ use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
-use crate::mysql::quote;
-use crate::mysql::server_message;
+use crate::mysql::{quote, server_message};
 
 /// End of a sentence that tells the operator how to get the correct fingerprint of a certificate.
 pub(crate) const PRINT_FINGERPRINT: &str =

@@ -3,8 +3,7 @@
 use regex::{NoExpand, Regex};
 use serde::Serialize;
 
-use crate::core::cutover::server_command::ObjectDefinition;
-use crate::core::cutover::server_command::ObjectKind;
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind};
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;

@@ -29,9 +29,8 @@ use crate::mysql::driver_proxy::{self, DriverProxy};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
-use crate::mysql::group_primaries;
 use crate::mysql::login::Identity;
-use crate::mysql::quote;
+use crate::mysql::{group_primaries, quote};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

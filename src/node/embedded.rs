@@ -7,15 +7,13 @@ use std::os::unix::fs::PermissionsExt;
 use tempfile::TempDir;
 
 use crate::actors::requests::target_commands;
-use crate::commands::RequestContext;
 use crate::commands::error::CommandError;
-use crate::commands::{self, Command, CommandAnswer};
+use crate::commands::{self, Command, CommandAnswer, RequestContext};
 use crate::config::cluster::parse_cluster;
 use crate::config::flags::Overrides;
 use crate::config::secrets::KnownPassword;
 use crate::core::access::caller::Caller;
-use crate::core::ids::Incarnation;
-use crate::core::ids::JobId;
+use crate::core::ids::{Incarnation, JobId};
 use crate::core::job::spec::JobSpec;
 use crate::core::supervision::PeerStage;
 use crate::gossip::keys::Departure;

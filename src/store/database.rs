@@ -6,12 +6,11 @@
 //! rolls back after a crash, and worse damage is left to the caller.
 
 use std::any::Any;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::{fs, io};
 
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, TableDefinition, WriteTransaction};
 use serde::Serialize;

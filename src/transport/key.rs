@@ -8,12 +8,11 @@
 //! A *peer key* is a file for one machine. Instead of each CA's private key, it has an intermediate CA that carries the peer's
 //! name. Revoking that name invalidates every certificate that the machine can issue (docs/decisions/access.md).
 
-use std::fmt;
-use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, fs};
 
 use data_encoding::BASE64;
 use rcgen::{

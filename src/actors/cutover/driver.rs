@@ -24,8 +24,7 @@ use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::SinkStatus;
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 
 /// Interval at which the sink's status is polled. It is short because applications may be blocked from writing during the wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -17,8 +17,7 @@ use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::abbreviated_list;
 use crate::core::scope::selection::choose_one;
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries::with_primaries;
 

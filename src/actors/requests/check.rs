@@ -23,17 +23,13 @@ use crate::core::check::report::{
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::address;
-use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::member::{Member, name_of};
 use crate::core::placement::reach::ServerLogin;
 use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
-use crate::mysql::credentials;
-use crate::mysql::login;
-use crate::mysql::preflight;
 use crate::mysql::source::binlog::reader::{replica_uuid, server_id};
+use crate::mysql::{credentials, login, preflight};
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 

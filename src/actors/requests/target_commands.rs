@@ -16,8 +16,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, JobId, JobInstanceId};
 use crate::core::job::record::{Claim, JobRecord};
 use crate::core::job::spec::SinkSpec;
-use crate::core::ownership::fence::FenceRow;
-use crate::core::ownership::fence::{AcquireRequest, EvictedOwner};
+use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
 

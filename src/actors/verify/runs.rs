@@ -23,8 +23,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName, NodeId};
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
-use crate::core::job::spec::address;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Task};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::job::status::SinkStatus;
 use crate::core::placement::summary::JobRankings;
 use crate::core::stream::progress::CopyRow;
@@ -33,15 +32,13 @@ use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyReque
 use crate::core::verify::request::{RowsRequest, RowsResponse};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
-use crate::mysql::preflight;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::session;
-use crate::mysql::source::tables;
+use crate::mysql::source::{session, tables};
 use crate::mysql::verify::comparison::{self, GetApplied, IsCopiedAgain, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
+use crate::mysql::{credentials, preflight};
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 

@@ -9,8 +9,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::duration;
-use crate::commands::arguments::job_name;
+use crate::commands::arguments::{duration, job_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;

@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::writer::JobTableChange;
-use crate::actors::job_table::writer::JobTableError;
+use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::commands::arguments::duration;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;

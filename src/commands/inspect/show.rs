@@ -4,15 +4,13 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::AnswerText;
-use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
-use crate::commands::authorization::Access;
-use crate::commands::authorization::AccessScope;
+use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
+use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::job_file::JobFile;

@@ -32,8 +32,7 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::EffectiveState;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
-use crate::core::job::spec::address;
-use crate::core::job::spec::{SinkSpec, Task};
+use crate::core::job::spec::{SinkSpec, Task, address};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
     Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,

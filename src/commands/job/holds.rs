@@ -7,16 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
-use crate::actors::requests::target_commands::adopt_in_target;
-use crate::actors::requests::target_commands::fence_target;
-use crate::actors::requests::target_commands::read_fence;
+use crate::actors::requests::target_commands::{adopt_in_target, fence_target, read_fence};
 use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::table_error;
-use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch};
+use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch, table_error};
 use crate::commands::target::{TargetView, endpoint, readable_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -24,8 +21,7 @@ use crate::core::fault::Fault;
 use crate::core::health::summary::Desired;
 use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
-use crate::core::job::record::HoldKind;
-use crate::core::job::record::JobRecord;
+use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::ownership::fence::FenceRow;
 
 /// Pause a job temporarily, until it is resumed

@@ -9,11 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::core::cutover::failback::failback;
 use crate::core::filter::expr::name_sql;
 use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::spec::address;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint, address};
 use crate::core::kafka::commands::acl_commands;
-use crate::core::scope::protected_schemas::shadow_schema;
-use crate::core::scope::protected_schemas::trial_schema;
+use crate::core::scope::protected_schemas::{shadow_schema, trial_schema};
 use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
 /// Privileges needed to read the binlog and query its current position.

@@ -11,8 +11,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::Task;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 

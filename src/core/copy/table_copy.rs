@@ -15,12 +15,10 @@ use crate::core::row::auto_increment::{counter_column, counter_value, next_value
 use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
-use crate::core::row::key::compare;
-use crate::core::row::key::key_of;
+use crate::core::row::key::{compare, key_of};
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::stream::item::{Chunk, Item};
-use crate::core::stream::position::is_at_or_after;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::{BinlogPosition, Position, is_at_or_after};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{SchemaId, TableSchema};
 

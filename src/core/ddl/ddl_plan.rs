@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::ddl::interpreter;
-use crate::core::ddl::online_change;
 use crate::core::ddl::statement::{DdlStatement, TableBody};
+use crate::core::ddl::{interpreter, online_change};
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
 use crate::core::table::reshape::name_after;

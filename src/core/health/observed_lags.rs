@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::ids::Epoch;
-use crate::core::ids::JobId;
+use crate::core::ids::{Epoch, JobId};
 use crate::core::job::record::LastProgress;
 
 /// For each job, the epoch of its last sink and the last time that its target was known to be up to date, in milliseconds since

@@ -4,32 +4,13 @@ use std::time::Duration;
 
 use crate::core::ddl::policy::DdlAction;
 use crate::core::default_value::is_default;
-use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::kafka_sink::LargeTransactionPolicy;
-use crate::core::job::kafka_sink::RecordCompression;
-use crate::core::job::spec::ApplySpec;
-use crate::core::job::spec::Compression;
-use crate::core::job::spec::ConnectionLimit;
-use crate::core::job::spec::Constraint;
-use crate::core::job::spec::CopySpec;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::ExistingTable;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::LinkSpec;
-use crate::core::job::spec::MysqlSink;
-use crate::core::job::spec::Preferences;
-use crate::core::job::spec::REDACTED;
-use crate::core::job::spec::Secret;
-use crate::core::job::spec::SinkSpec;
-use crate::core::job::spec::SourceSpec;
-use crate::core::job::spec::StartPoint;
-use crate::core::job::spec::ThreadLimit;
-use crate::core::job::spec::TlsMode;
-use crate::core::job::spec::address;
+use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression};
+use crate::core::job::spec::{
+    ApplySpec, Compression, ConnectionLimit, Constraint, CopySpec, DatabaseSpec, ExistingTable, JobSpec, LinkSpec, MysqlSink,
+    Preferences, REDACTED, Secret, SinkSpec, SourceSpec, StartPoint, ThreadLimit, TlsMode, address,
+};
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::size::format_rate;
-use crate::core::size::format_size;
-use crate::core::size::format_time;
+use crate::core::size::{format_rate, format_size, format_time};
 use crate::core::table::mapping::RowKind;
 use crate::core::wall_time::rfc3339;
 use itertools::Itertools;

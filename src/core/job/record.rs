@@ -12,12 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::core::default_value::is_default;
-use crate::core::ids::ClusterId;
-use crate::core::ids::{Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
+use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::Task;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkStatus;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;

@@ -16,8 +16,7 @@ use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
-use crate::core::stream::transaction_set::TransactionId;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::definition::quoted;
 use crate::core::table::schema::TableName;
 

@@ -5,8 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::core::row::decimal;
-use crate::core::row::jsonb;
+use crate::core::row::{decimal, jsonb};
 use crate::core::table::schema::{ColumnKind, Storage};
 
 /// The bytes are not a valid value of this type. The row cannot be trusted; nothing was changed.

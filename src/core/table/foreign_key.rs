@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use crate::core::table::definition::listed_columns;
-use crate::core::table::definition::{definition_lines, identifier_bytes, is_foreign_key, quoted, split_definition, unquoted};
+use crate::core::table::definition::{
+    definition_lines, identifier_bytes, is_foreign_key, listed_columns, quoted, split_definition, unquoted,
+};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Returns the parent table that a foreign key line refers to, and the byte range of that name within the line. `schema` is

@@ -9,8 +9,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stable_hash::hash64;
-use crate::core::table::definition;
-use crate::core::table::definition::Columns;
+use crate::core::table::definition::{self, Columns};
 use crate::core::table::foreign_key::with_parents;
 use crate::core::table::reshape;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};

@@ -1,7 +1,6 @@
 //! Computes the definition that a table has after it, or one of its parents, is renamed.
 
-use crate::core::table::definition::listed_columns;
-use crate::core::table::definition::quoted;
+use crate::core::table::definition::{listed_columns, quoted};
 use crate::core::table::foreign_key::{constraint_of, parent_of, with_lines, with_parents};
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{TableName, TableSchema};

@@ -8,8 +8,7 @@ use tokio::sync::watch;
 
 use crate::core::apply::conflict::ConflictPolicy;
 use crate::core::apply::group::GroupLimits;
-use crate::core::job::spec::ApplySpec;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{ApplySpec, JobSpec};
 use crate::core::scope::job_scope::JobScope;
 
 #[derive(Clone, Debug)]

@@ -6,24 +6,21 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::core::cutover::state::{Cutover, SourceBreach};
-use crate::core::job::spec::address;
-use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::TableName;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
-use crate::mysql::meta_schema;
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
-use crate::mysql::source::binlog::marks::Mark;
-use crate::mysql::source::binlog::marks::TransactionHead;
+use crate::mysql::source::binlog::marks::{Mark, TransactionHead};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::binlog::reader::{ReaderOptions, open_dump};
 use crate::mysql::source::binlog::table_map::table_of;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
+use crate::mysql::{credentials, meta_schema};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the binlog dump, which sends a heartbeat every second.

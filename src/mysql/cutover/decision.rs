@@ -5,14 +5,12 @@ use std::time::{Duration, Instant};
 
 use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use crate::core::cutover::server_command::CutoverParams;
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::stored_programs;
+use crate::mysql::{quote, stored_programs};
 
 const COLUMNS: &str = "id VARCHAR(160) CHARACTER SET ascii NOT NULL PRIMARY KEY, read_only_before TINYINT, offline_before BOOL, \
     is_committed BOOL, is_settled BOOL NOT NULL DEFAULT 0, reverse_start_gtid_set MEDIUMTEXT CHARACTER SET ascii, \

@@ -9,17 +9,14 @@ use crate::core::cutover::server_command::{ServerCommand, ServerReply};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::stream::transaction_set::PositionForm;
-use crate::mysql::credentials;
 use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::ownership::meta::job_condition;
+use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::counters;
-use crate::mysql::source::binlog::positions;
-use crate::mysql::source::binlog::positions::parse_set;
-use crate::mysql::stored_programs;
+use crate::mysql::source::binlog::positions::{self, parse_set};
+use crate::mysql::{credentials, stored_programs};
 
 /// Session settings. `lock_wait_timeout` is short, because applications queue behind a statement that waits for a lock.
 /// `wait_timeout` is short, so that the server ends the session of a frozen peer and releases its locks.

@@ -3,8 +3,7 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec::SinkSpec;
+use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::stream::transaction_set::PositionForm;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;

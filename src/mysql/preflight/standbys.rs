@@ -8,11 +8,9 @@ use tokio::time::timeout;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::address;
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, address};
 use crate::core::redactable::Redactable;
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::preflight::settings;
 use crate::mysql::session::Session;

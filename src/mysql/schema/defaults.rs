@@ -12,10 +12,9 @@ use mysql_async::{Row, Value};
 use crate::core::format::charset::Charset;
 use crate::core::table::definition::{labels, literal_default};
 use crate::core::table::schema::{Column, ColumnKind, TableName};
-use crate::mysql::canonical;
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::{canonical, quote};
 
 /// Placeholder for a default value that cannot be determined. A row image that needs this default is refused.
 const UNKNOWN: &str = "?";

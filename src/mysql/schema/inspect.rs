@@ -9,14 +9,11 @@ use mysql_async::prelude::FromValue;
 
 use crate::core::ddl::rewrite::dialect;
 use crate::core::disposition::Disposition;
-use crate::core::table::definition;
-use crate::core::table::exact_text;
 use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema, TableState};
+use crate::core::table::{definition, exact_text};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::cascades;
-use crate::mysql::schema::defaults;
-use crate::mysql::schema::labels;
+use crate::mysql::schema::{cascades, defaults, labels};
 use crate::mysql::session::Session;
 
 /// Session settings that make the output of SHOW CREATE TABLE predictable. Some SQL modes omit the engine and character set, and

@@ -32,17 +32,15 @@ use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState};
 use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
 use crate::mysql::sink::ddl::scope_run;
-use crate::mysql::sink::lock_waits;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::store::Ownership;
-use crate::mysql::sink::preflight;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::zoned_checks;
-use crate::mysql::sink::target_reachability;
 use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
+use crate::mysql::sink::{lock_waits, preflight, target_reachability};
 
 #[derive(Debug)]
 pub struct Target {

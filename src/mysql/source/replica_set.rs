@@ -8,8 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::core::job::spec::address;
-use crate::core::job::spec::{DatabaseSpec, SourceSpec};
+use crate::core::job::spec::{DatabaseSpec, SourceSpec, address};
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::failover::{ServerState, SplitBrain, choose};
 use crate::mysql::error::Error;

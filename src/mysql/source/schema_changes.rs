@@ -10,15 +10,13 @@ use mysql_async::{DriverError, FromRowError};
 use tokio::time::{Instant, sleep};
 
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
-use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::position::is_at_or_after;
+use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::event::Verb;
-use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;
-use crate::mysql::source::binlog::listing::full_offset;
+use crate::mysql::source::binlog::listing::{EVENTS_NOT_SHOWN, full_offset};
 use crate::mysql::source::binlog::positions::binlog_end;
 
 /// Maximum total size of the statements collected from one binlog file, so that a server cannot exhaust a peer's memory.

@@ -4,26 +4,21 @@
 //! Used by preflight, by `peer plan`, and when a job starts. The result is stored on the target, so a resumed job continues with
 //! the same tables. A table that is created later is looked up at that time.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::fault::Faults;
-use crate::core::job::spec::StartPoint;
-use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::NamePattern;
-use crate::core::scope::selection::{self, EmptyRules, SYSTEM_SCHEMAS, SelectedTable, choose, choose_one};
+use crate::core::scope::selection::{self, EmptyRules, NamePattern, SYSTEM_SCHEMAS, SelectedTable, choose, choose_one};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::patterns::compile_patterns;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::own_schemas;
-use crate::mysql::quote;
-use crate::mysql::schema::cascades;
-use crate::mysql::schema::inspect;
+use crate::mysql::schema::{cascades, inspect};
 use crate::mysql::session::Session;
+use crate::mysql::{credentials, quote};
 
 /// Returns the tables that a job names explicitly or matches by pattern. The server is queried only if the job does not name all
 /// its tables explicitly.

@@ -15,15 +15,13 @@ use crate::core::copy::table_copy::CopyTable;
 use crate::core::disposition::Disposition;
 use crate::core::job::spec::{CopySpec, DatabaseSpec};
 use crate::core::row::change::Key;
-use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::position::is_at_or_after;
+use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::table::schema::SchemaId;
 use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
-use crate::mysql::source::session;
-use crate::mysql::source::session::check_server;
+use crate::mysql::source::session::{self, check_server};
 use crate::mysql::stages::chunk_errors::RETRIES_MAX;
 use crate::mysql::stages::interleaver::Interleaver;
 

@@ -9,18 +9,15 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::definitions;
-use crate::mysql::source::session;
-use crate::mysql::source::session::check_server;
-use crate::mysql::source::tables;
+use crate::mysql::source::session::{self, check_server};
+use crate::mysql::source::{definitions, tables};
 use crate::mysql::{meta_schema, quote};
 
 /// Fills in what the binlog lacks: the definitions of tables that enter the job, and the schema's collation if it is unknown.

@@ -11,15 +11,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::watch;
 
-use crate::core::job::spec::address;
-use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::job::status::{PreparedWait, SourcePhase};
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gap::GapDetector;
 use crate::core::stream::item::Item;
-use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::position::is_at_or_after;
+use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;

@@ -11,14 +11,12 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::prerequisites::refuse;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
-use crate::mysql::preflight;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::replica_set::ReplicaSet;
-use crate::mysql::source::session;
-use crate::mysql::source::tables;
+use crate::mysql::source::{session, tables};
+use crate::mysql::{credentials, preflight};
 
 /// Connects to the source of a job that has no progress yet, and checks it. Runs on a peer that may run the source task.
 ///

@@ -10,8 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::address;
+use crate::core::job::spec::{DatabaseSpec, address};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;

@@ -14,8 +14,7 @@ use crate::core::scope::table_map::with_map;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::{AffectedTables, ScopeChange};
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::definition::without_counter;
 use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -25,8 +24,7 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::definitions::{DefinitionReader, Definitions, TableSubset};
 use crate::mysql::source::schema_changes::SchemaChanges;
-use crate::mysql::source::session;
-use crate::mysql::source::session::check_server;
+use crate::mysql::source::session::{self, check_server};
 use crate::mysql::source::tables;
 
 /// Maximum time that a finished lookup may wait for the open transaction to end. An older lookup is restarted, because completing

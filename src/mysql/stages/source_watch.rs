@@ -17,8 +17,7 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight::log_coverage;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat;
-use crate::mysql::source::session;
-use crate::mysql::source::session::check_server;
+use crate::mysql::source::session::{self, check_server};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEATS_PER_CHECK: u64 = 5;

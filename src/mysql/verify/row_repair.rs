@@ -19,11 +19,9 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::row_display;
-use crate::mysql::sink::ownership::fence;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::progress_commit::origin_mark;
-use crate::mysql::sink::ownership::progress_store;
-use crate::mysql::sink::ownership::registered_session;
+use crate::mysql::sink::ownership::{fence, progress_store, registered_session};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
 

@@ -4,19 +4,18 @@
 //! the table again. Planning changes only shadow tables.
 
 use crate::core::ddl::online_change;
-use crate::core::ddl::rewrite;
-use crate::core::ddl::rewrite::ColumnChanges;
+use crate::core::ddl::rewrite::{self, ColumnChanges};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::OldRows;
 use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
 use crate::core::table::definition::without_counter;
-use crate::core::table::difference::ColumnOutcome;
+use crate::core::table::difference::{self, ColumnOutcome};
 use crate::core::table::mapping::{TableMap, is_same};
 use crate::core::table::schema::TableSchema;
 use crate::core::table::shards::{self, ShardChange};
-use crate::core::table::{compatibility, difference, reshape};
+use crate::core::table::{compatibility, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;

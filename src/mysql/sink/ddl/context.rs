@@ -18,8 +18,8 @@ use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::tables::shared::SharedTableWriter;
-use crate::mysql::sink::tables::{ddl_session, shared};
+use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::shared::{self, SharedTableWriter};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DdlMode {

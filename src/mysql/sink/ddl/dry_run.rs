@@ -18,8 +18,7 @@ use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::shadow_schema;
-use crate::core::table::definition;
-use crate::core::table::definition::without_counter;
+use crate::core::table::definition::{self, without_counter};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::MARK;
@@ -28,8 +27,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::shadow::{lock_schema, release_schema};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::rows::apply_session::ApplySession;
-use crate::mysql::sink::tables::create;
-use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::{create, ddl_session};
 
 /// Longest wait for another job to release the schema, which it normally holds for milliseconds.
 const SCHEMA_WAIT: Duration = Duration::from_secs(2);

@@ -10,15 +10,13 @@ use tracing::info;
 
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::definition::{PlainIndex, plain_indexes};
-use crate::core::table::foreign_index::superseded;
-use crate::core::table::foreign_index::{likely_implicit, recreate_clause, redundant, renamed};
+use crate::core::table::foreign_index::{likely_implicit, recreate_clause, redundant, renamed, superseded};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::schema::inspect;
-use crate::mysql::server_message;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::{quote, server_message};
 
 /// Error code for a duplicate index name.
 const DUPLICATE_NAME: u16 = 1061;

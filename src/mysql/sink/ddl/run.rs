@@ -6,8 +6,7 @@
 //! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
 
 use crate::core::ddl::outcome::DdlOutcome;
-use crate::core::ddl::rewrite;
-use crate::core::ddl::rewrite::{Engine, IgnoredKeys};
+use crate::core::ddl::rewrite::{self, Engine, IgnoredKeys};
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
@@ -21,8 +20,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
-use crate::mysql::sink::ddl::alteration;
-use crate::mysql::sink::ddl::alteration::EarlierAttempts;
+use crate::mysql::sink::ddl::alteration::{self, EarlierAttempts};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::expectation::{self, DdlExpectation};
 use crate::mysql::sink::ddl::journal::{self, Intent, Marker};

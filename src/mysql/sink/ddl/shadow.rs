@@ -9,17 +9,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::ddl::rewrite;
-use crate::core::ddl::rewrite::NameRole;
+use crate::core::ddl::rewrite::{self, NameRole};
 use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::{Ddl, DdlSession};
-use crate::core::table::difference;
 use crate::core::table::foreign_index::implicit_indexes;
-use crate::core::table::foreign_key;
-use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::{difference, foreign_key, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;

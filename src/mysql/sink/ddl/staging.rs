@@ -5,10 +5,8 @@
 
 use tracing::warn;
 
-use crate::core::table::foreign_key::constraint_of;
-use crate::core::table::foreign_key::with_lines;
-use crate::core::table::mapping::retired_name;
-use crate::core::table::mapping::staging_name;
+use crate::core::table::foreign_key::{constraint_of, with_lines};
+use crate::core::table::mapping::{retired_name, staging_name};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{definition, reshape};
 use crate::mysql::error::Error;

@@ -21,17 +21,16 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::alteration::Alteration;
+use crate::mysql::sink::ddl::alteration::{self, Alteration};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
 use crate::mysql::sink::ddl::expectation::ignore_refusal;
 use crate::mysql::sink::ddl::journal::Marker;
 use crate::mysql::sink::ddl::shadow::Shadows;
-use crate::mysql::sink::ddl::{alteration, foreign_indexes, mapped, staging};
-use crate::mysql::sink::tables::create::Content;
-use crate::mysql::sink::tables::{create, ddl_session, shared};
+use crate::mysql::sink::ddl::{foreign_indexes, mapped, staging};
+use crate::mysql::sink::tables::create::{self, Content};
+use crate::mysql::sink::tables::{ddl_session, shared};
 use crate::mysql::source::tables::table_exists;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// The plan that `run` prepared before the first step.
 #[derive(Debug, Default)]

@@ -18,10 +18,9 @@ use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::conflict_store;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
-use crate::mysql::sink::ownership::progress_store;
+use crate::mysql::sink::ownership::{conflict_store, progress_store};
 
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];

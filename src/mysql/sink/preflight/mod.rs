@@ -17,18 +17,15 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::table::schema::TableName;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::group_primaries;
 use crate::mysql::meta_schema::TARGET_NAME;
-use crate::mysql::preflight::settings;
-use crate::mysql::preflight::{WallClock, access, pair, read_clock};
-use crate::mysql::quote;
+use crate::mysql::preflight::{WallClock, access, pair, read_clock, settings};
 use crate::mysql::session::Session;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::tables::cascade_check;
 use crate::mysql::source::binlog::positions;
+use crate::mysql::{credentials, group_primaries, quote};
 
 /// Checks the target, using what the request says about the source, the job and other jobs.
 ///

@@ -15,8 +15,7 @@ use crate::core::row::change::{Change, Row};
 use crate::core::table::definition::{definition_lines, dependent_expressions, quoted};
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
-use crate::mysql::sink::rows::statement::DISJUNCTS_MAX;
-use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
+use crate::mysql::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 use crate::mysql::sink::tables::create::zoned_columns;
 
 pub(crate) const COMPARISON: &str = "comparison of generated columns";

@@ -8,8 +8,7 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use mysql_async::prelude::Queryable;
 
 use crate::core::row::change::Row;

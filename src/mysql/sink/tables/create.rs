@@ -10,23 +10,18 @@ use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
 use crate::core::row::auto_increment::{next_value, with_next_value};
 use crate::core::stream::progress::OldRows;
-use crate::core::table::compatibility;
-use crate::core::table::definition;
-use crate::core::table::definition::without_counter;
+use crate::core::table::definition::{self, without_counter};
 use crate::core::table::mapping::staging_name;
-use crate::core::table::reshape;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::core::table::{compatibility, reshape};
 use crate::mysql::error::Error;
-use crate::mysql::preflight;
-use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::tables::counters;
-use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::sink::tables::foreign_charsets;
+use crate::mysql::sink::tables::{counters, ddl_session, foreign_charsets};
 use crate::mysql::source::tables::table_exists;
 use crate::mysql::storage_engine::other_than_innodb;
+use crate::mysql::{preflight, quote};
 
 /// Error code when the account has no schema-level privilege.
 const SCHEMA_DENIED: u16 = 1044;

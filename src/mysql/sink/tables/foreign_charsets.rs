@@ -9,8 +9,7 @@ use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::tables::create;
-use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::{create, ddl_session};
 
 /// Error code for incompatible columns in a foreign key.
 const INCOMPATIBLE: u16 = 3780;

@@ -30,16 +30,14 @@ use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Qu
 use crate::mysql::source::binlog::ghost_rows::GHOST;
 use crate::mysql::source::binlog::hidden_writes::{self, OtherTables, WriteRisk};
 use crate::mysql::source::binlog::listing::full_offset;
-use crate::mysql::source::binlog::mariadb;
 use crate::mysql::source::binlog::marks::{Mark, TransactionHead, TransactionMarks};
-use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::prepared::PreparedTransactions;
 use crate::mysql::source::binlog::rows_event::{self, RowsError, TABLE_ID_NONE};
 use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::statement::{Effect, Statement};
-use crate::mysql::source::binlog::table_map;
-use crate::mysql::source::binlog::table_map::{MapError, TableMaps, table_id};
+use crate::mysql::source::binlog::table_map::{self, MapError, TableMaps, table_id};
 use crate::mysql::source::binlog::xid::{self, XaStatement, Xid};
+use crate::mysql::source::binlog::{mariadb, origin_mark};
 
 #[derive(Debug)]
 struct OpenTransaction {

@@ -8,15 +8,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use mysql_common::constants::CapabilityFlags;
 use mysql_common::packets::binlog_request::BinlogRequest;
-use mysql_common::packets::{BinlogDumpFlags, GnoInterval, Tag};
-use mysql_common::packets::{ComRegisterSlave, Sid};
+use mysql_common::packets::{BinlogDumpFlags, ComRegisterSlave, GnoInterval, Sid, Tag};
 use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::position::DumpStart;
-use crate::core::stream::position::FIRST_EVENT;
-use crate::core::stream::transaction_set::SourceId;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::position::{DumpStart, FIRST_EVENT};
+use crate::core::stream::transaction_set::{SourceId, TransactionSet};
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::flavor::Flavor;

@@ -10,21 +10,18 @@ use std::collections::BTreeSet;
 use crate::core::ddl::row_statement::analyse;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::sql::token::{Escapes, SqlToken, characters, tokens};
-use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::position::is_at_or_after;
+use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::table::definition::{cascading_keys, parents};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;
-use crate::mysql::source::binlog::listing::{self, EventListing};
+use crate::mysql::source::binlog::listing::{self, EVENTS_NOT_SHOWN, EventListing};
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::statement::Statement;
-use crate::mysql::source::session;
-use crate::mysql::source::session::check_server;
+use crate::mysql::source::session::{self, check_server};
 
 /// Maximum number of names remembered from DROP and RENAME statements ahead of the reader (P7).
 const NAMES_MAX: usize = 100_000;

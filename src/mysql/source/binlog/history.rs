@@ -7,11 +7,9 @@ use tracing::info;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::address;
+use crate::core::job::spec::{DatabaseSpec, address};
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::position::DumpStart;
-use crate::core::stream::position::FIRST_EVENT;
+use crate::core::stream::position::{DumpStart, FIRST_EVENT};
 use crate::core::stream::retention::BinlogExtent;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::wall_time::rfc3339;
@@ -20,10 +18,8 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
-use crate::mysql::source::binlog::marks::Mark;
-use crate::mysql::source::binlog::marks::TransactionMarks;
-use crate::mysql::source::binlog::reader::open_dump_at;
-use crate::mysql::source::binlog::reader::{ReaderOptions, explain};
+use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};
+use crate::mysql::source::binlog::reader::{ReaderOptions, explain, open_dump_at};
 
 /// Timeout for finding a transaction. The server scans at most one binlog file for it.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);

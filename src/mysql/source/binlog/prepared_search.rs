@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::core::stream::transaction_set::PositionForm;
-use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::listing::EVENTS_NOT_SHOWN;
-use crate::mysql::source::binlog::listing::{self, EventListing};
+use crate::mysql::source::binlog::listing::{self, EVENTS_NOT_SHOWN, EventListing};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::binlog::xid::Xid;
 

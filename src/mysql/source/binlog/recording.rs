@@ -16,8 +16,7 @@ use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::mysql::source::binlog::event::kind;
-use crate::mysql::source::binlog::marks::Mark;
-use crate::mysql::source::binlog::marks::TransactionMarks;
+use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};
 use crate::mysql::source::binlog::reader::{ReaderOptions, Scope, open_dump};
 
 /// Timeout for the next event or heartbeat. It can be generous, because nothing is blocked waiting for the recorder.

@@ -7,8 +7,7 @@ use bytes::Bytes;
 
 use crate::core::row::cascade::is_cascading;
 use crate::core::row::change::{Change, Row};
-use crate::core::row::image::bitmap;
-use crate::core::row::image::is_set;
+use crate::core::row::image::{bitmap, is_set};
 use crate::core::row::layout::RowError;
 use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
 use crate::mysql::source::binlog::partial_image;

@@ -26,14 +26,11 @@ use crate::core::table::definition::{definition_lines, quoted};
 use crate::core::table::foreign_key;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::ColumnKind;
-use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
-use crate::mysql::flavor::Flavor;
-use crate::mysql::flavor::PortableStatement;
+use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
+use crate::mysql::flavor::{Flavor, PortableStatement};
 use crate::mysql::source::binlog::event::Query;
 use crate::mysql::source::binlog::ghost_rows::{GHOST, GhostRows};
-use crate::mysql::source::binlog::query_session;
-use crate::mysql::source::binlog::query_session::updated_schemas;
+use crate::mysql::source::binlog::query_session::{self, updated_schemas};
 
 /// The name of the columns that exist only in the binary log. No real column has an empty name.
 pub(super) const HIDDEN_COLUMN: &str = "";

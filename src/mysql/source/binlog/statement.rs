@@ -13,11 +13,9 @@ use crate::core::sql::client_charset::needs_conversion;
 use crate::core::sql::token::ParseMode;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::schema_change::DdlStep;
-use crate::core::stream::schema_change::{Ddl, DdlSession};
+use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::TransactionId;
-use crate::mysql::flavor::PortableStatement;
-use crate::mysql::flavor::UTF8MB4_GENERAL_CI;
+use crate::mysql::flavor::{PortableStatement, UTF8MB4_GENERAL_CI};
 use crate::mysql::source::binlog::event::{Query, excerpt};
 use crate::mysql::source::binlog::scope::{Scope, StatementEffect};
 

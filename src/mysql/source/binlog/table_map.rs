@@ -11,8 +11,7 @@ use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
 use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent};
 use crate::mysql::source::binlog::origin_mark;
-use crate::mysql::source::binlog::scope::HIDDEN_COLUMN;
-use crate::mysql::source::binlog::scope::{Scope, ScopeTable};
+use crate::mysql::source::binlog::scope::{HIDDEN_COLUMN, Scope, ScopeTable};
 
 /// Maximum cached maps before the cache is cleared. The server resends the maps with each statement, so clearing the cache only
 /// means validating them again.

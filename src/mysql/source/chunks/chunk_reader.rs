@@ -13,8 +13,7 @@ use tracing::info;
 
 use crate::core::copy::table_copy::ReadRows;
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::job::spec::ThreadLimit;
+use crate::core::job::spec::{DatabaseSpec, ThreadLimit};
 use crate::core::row::auto_increment::{counter_column, next_value};
 use crate::core::row::change::{Key, Row};
 use crate::core::stream::position::{BinlogPosition, Position};

@@ -12,12 +12,11 @@ use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId};
-use crate::mysql::canonical;
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::source::session;
+use crate::mysql::{canonical, quote};
 
 /// Maximum rows per query.
 const ROWS_MAX: usize = 200;

@@ -10,15 +10,13 @@ use crate::core::copy::copy_state::{BoundaryOrder, KeyComparison};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
-use crate::core::table::schema::ColumnKind;
-use crate::core::table::schema::{TableName, TableSchema};
-use crate::mysql::canonical;
+use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::key_range::literals;
 use crate::mysql::source::session;
+use crate::mysql::{canonical, quote};
 
 /// Comparisons per SELECT. They share one round trip, and the statement stays far below max_allowed_packet.
 const QUESTIONS_PER_QUERY: usize = 200;
