@@ -6,5 +6,5 @@ pub(crate) mod failback;
 pub(crate) mod machine;
 pub(crate) mod server_command;
 #[cfg(test)]
-mod simulation;
+mod simulation_tests;
 pub(crate) mod state;
