@@ -231,7 +231,7 @@ impl<'a> Cursor<'a> {
             let table = self.name()?;
             return Some(TableName { schema: first, table });
         }
-        (!self.default_schema.is_empty()).then(|| TableName::new(self.default_schema.to_owned(), first))
+        (!self.default_schema.is_empty()).then(|| TableName::new(self.default_schema, first))
     }
 
     /// Parses `ALTER DATABASE`. If the name is omitted, the statement applies to the default schema.

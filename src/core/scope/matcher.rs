@@ -60,7 +60,7 @@ impl<'p> Matcher<'p> {
     /// Returns the table if both its schema and its name are exact rather than patterns.
     pub(crate) fn exact(&self) -> Option<TableName> {
         match (&self.schema, &self.table) {
-            (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName::new((*schema).to_owned(), (*table).to_owned())),
+            (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName::new(*schema, *table)),
             _ => None,
         }
     }

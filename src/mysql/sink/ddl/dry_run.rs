@@ -194,7 +194,7 @@ impl<'a> Scratch<'a> {
     /// Returns the table's definition under a scratch name.
     fn moved(&self, table: &TableSchema, name: &str, parent: impl Fn(&TableName) -> String) -> Result<TableSchema, Error> {
         let parent = |schema: Option<&str>, parent_table: &str| {
-            parent(&TableName::new(schema.unwrap_or(&table.name.schema).to_owned(), parent_table))
+            parent(&TableName::new(schema.unwrap_or(&table.name.schema), parent_table))
         };
         let create_sql = self.relocated(&table.create_sql, name, parent);
         Ok(TableSchema {

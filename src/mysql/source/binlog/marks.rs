@@ -171,7 +171,7 @@ impl TransactionMarks {
         match (header.event_type_raw(), u64::from(header.log_pos())) {
             (kind::ROTATE, _) => (self.place.offset, self.place.file) = rotation(body)?,
             (kind::HEARTBEAT, offset) if !body.is_empty() && self.place.file.as_bytes() != body => {
-                self.place = BinlogPosition::new(String::from_utf8_lossy(body).into_owned(), offset);
+                self.place = BinlogPosition::new(String::from_utf8_lossy(body), offset);
             }
             (kind::FORMAT_DESCRIPTION | kind::HEARTBEAT_V2, 0) => {}
             // MariaDB 11.4 and later give the events inside a transaction no position.

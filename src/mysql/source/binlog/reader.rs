@@ -355,7 +355,7 @@ pub(in crate::mysql::source) fn explain(error: Error) -> Error {
             code: SERVER_ENDED_DUMP,
             message,
             ..
-        } if server_message::is_duplicate_replica(&message) => Error::lost(address, message.to_string()),
+        } if server_message::is_duplicate_replica(&message) => Error::lost(address, message),
         other => other,
     }
 }
