@@ -73,7 +73,7 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
     if let Err(error) = disable_core_dumps() {
         warn!(%error, "cannot fully disable core dumps");
     }
-    mention_unused_config(flags);
+    warn_unused_config(flags);
     let config = parts::read_config(mode, flags)?;
     credentials::set_store(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -100,7 +100,7 @@ pub(crate) fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
 
 /// Tells the user if the current directory has a cluster.toml that is not being used. The file is never read implicitly, because
 /// anyone who can write to that directory could then make the peer run an alert command.
-fn mention_unused_config(flags: &NodeFlags) {
+fn warn_unused_config(flags: &NodeFlags) {
     if flags.config_path().is_some() || !Path::new("cluster.toml").is_file() {
         return;
     }

@@ -44,7 +44,7 @@ pub fn rotated<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
 
 impl Build {
     pub fn start(name: &'static str, binary: PathBuf, options: &Options, line: Option<Line>) -> Self {
-        let mut cluster = PeerGroup::of_build(name, binary);
+        let mut cluster = PeerGroup::from_binary(name, binary);
         let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a free port"));
         let [source, sink] = sockets.map(|socket| socket.local_addr().expect("an address"));
         let line = line.map(|line| LongLine::between(sink, source, line));

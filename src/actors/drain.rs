@@ -102,7 +102,7 @@ impl Drain {
     /// # Errors
     /// Fails if the peer rejects the request, in which case nothing changed. Also fails if the peer does not respond, in which
     /// case the outcome is unknown.
-    pub async fn set_at(&self, peer: &NodeId, is_draining: bool) -> Result<bool, Fault> {
+    pub async fn set_on_peer(&self, peer: &NodeId, is_draining: bool) -> Result<bool, Fault> {
         if self.me.is_self(peer) {
             return self.set(is_draining).await;
         }
@@ -113,7 +113,7 @@ impl Drain {
     ///
     /// # Errors
     /// The peer did not respond, so the outcome is unknown.
-    pub async fn leave_at(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Fault> {
+    pub async fn leave_on_peer(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Fault> {
         if self.me.is_self(peer) {
             return Ok(self.leave(Departure::of(is_restart)));
         }

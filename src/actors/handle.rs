@@ -96,8 +96,8 @@ impl PeerHandle {
     }
 
     /// Returns the wall time as RFC 3339 UTC with milliseconds.
-    pub fn wall_text(&self) -> String {
-        self.me.wall_text()
+    pub fn now_rfc3339(&self) -> String {
+        self.me.now_rfc3339()
     }
 
     /// Returns the caller on whose behalf commands run: the peer itself, unless the handle was created by `for_caller`.

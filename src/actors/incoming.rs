@@ -114,7 +114,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     let refusal = admitted.clone().err();
     let audited = privileged::audit(&auditor, &sender, "subscribe", job, refusal.as_ref());
     if let Err(fault) = admitted {
-        let report = Json::new(FlowError::from(fault).report(own.wall_text()));
+        let report = Json::new(FlowError::from(fault).report(own.now_rfc3339()));
         drop(
             stream
                 .send(&SourceToSink::Failed {
@@ -150,7 +150,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         stream,
         budget_bytes: usize::try_from(own.me().window_bytes()).unwrap_or(usize::MAX),
         spill: own.me().spill().clone(),
-        wall: Arc::new(move || clock.wall_text()),
+        wall: Arc::new(move || clock.now_rfc3339()),
         status: status_in,
     };
     // The send fails only if the `tasks` actor has stopped, which means that the peer is shutting down.
@@ -250,8 +250,8 @@ async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> 
             version: env!("CARGO_PKG_VERSION").to_owned(),
         },
         Request::ExamineSource { spec } => {
-            let examined = prerequisites::examine_source(&spec).await;
-            let report = examined.err().map(|error| error.report(own.wall_text()));
+            let examined = prerequisites::precheck_source(&spec).await;
+            let report = examined.err().map(|error| error.report(own.now_rfc3339()));
             Response::Examined {
                 report: Json::new(report),
             }
@@ -278,7 +278,7 @@ async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> 
         }
         Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await,
         Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen).await,
-        Request::ShareRevocations { list } => own.access().answer_revocations(list.into_inner()).await,
+        Request::ShareRevocations { list } => own.access().handle_revocations(list.into_inner()).await,
         Request::OrderServer {
             job,
             is_source,

@@ -165,8 +165,8 @@ impl PeerContext {
     }
 
     /// Returns the wall time as RFC 3339 UTC with milliseconds.
-    pub fn wall_text(&self) -> String {
-        self.clock.wall_text()
+    pub fn now_rfc3339(&self) -> String {
+        self.clock.now_rfc3339()
     }
 
     /// Returns whether this process has synchronised its job table with the cluster since it started.

@@ -48,12 +48,12 @@ impl Clock {
     }
 
     /// Returns the wall time `wait` from now, as RFC 3339 UTC with milliseconds.
-    pub fn wall_text_in(&self, wait: Duration) -> String {
+    pub fn rfc3339_after(&self, wait: Duration) -> String {
         rfc3339((self.wall)() + wait)
     }
 
     /// Wall time as RFC 3339 UTC with milliseconds.
-    pub fn wall_text(&self) -> String {
+    pub fn now_rfc3339(&self) -> String {
         rfc3339((self.wall)())
     }
 }

@@ -86,7 +86,7 @@ impl AlertNotifier {
         let due = table.records().filter_map(|record| {
             let mut incident = Incident::of(record)?;
             let receipt_key = self.receiver.filter.receipt_key(&self.receiver.name, me, incident.rule);
-            let last = DeliveryReceipt::of_key(record, &receipt_key);
+            let last = DeliveryReceipt::for_key(record, &receipt_key);
             let filter = &self.receiver.filter;
             let event = filter.due(&incident, last.as_ref(), &policy, self.started_ms, now_ms)?;
             if incident.rule == AlertRule::Test {

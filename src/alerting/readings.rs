@@ -11,7 +11,7 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::cutover::state::{Cutover, SourceBreach};
+use crate::core::cutover::state::{Cutover, SourceViolation};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::{ComparisonState, JobHealth, JobSituation};
 use crate::core::health::summary::JobSummary;
@@ -104,7 +104,7 @@ fn job_readings(
     health: &ClusterHealth,
     now_ms: u64,
 ) -> JobReadings {
-    if SourceBreach::of(job.record).is_some() {
+    if SourceViolation::of(job.record).is_some() {
         return vec![(AlertRule::OldSource, Some(Present(Some(ErrorCode::ClosedSourceWritten))))];
     }
     if judged.situation == JobSituation::Done || Cutover::has_retired(job.record) {

@@ -37,7 +37,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::cluster::snapshot::RESTORE;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::{Command, CommandAnswer, CommandRunner, RequestContext, answer, caller_of_token};
+use crate::commands::{Command, CommandResponse, CommandRunner, RequestContext, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -191,7 +191,7 @@ impl HttpState {
         context: RequestContext,
         slot: RequestPermit,
         command: Command,
-    ) -> Result<CommandAnswer, CommandError> {
+    ) -> Result<CommandResponse, CommandError> {
         if !command.access().is_change() {
             return answer(&*self.runner, &context, command).await;
         }

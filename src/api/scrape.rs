@@ -2,7 +2,7 @@
 
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
-use crate::commands::{Command, CommandAnswer, CommandRunner};
+use crate::commands::{Command, CommandResponse, CommandRunner};
 use crate::core::access::caller::Caller;
 use crate::core::health::evaluation::Attention;
 use crate::core::health::summary::JobPhase;
@@ -18,13 +18,13 @@ pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller)
     let jobs = runner.run(&Caller::this_peer(), Command::Jobs(Jobs)).await;
     let samples = ScrapeSamples::new();
     samples.add(&BUILD_INFO, &[env!("CARGO_PKG_VERSION")], 1.0);
-    if let Ok(CommandAnswer::Members(view)) = members {
+    if let Ok(CommandResponse::Members(view)) = members {
         for state in MemberStatus::ALL {
             let count = view.members.iter().filter(|member| member.state == state).count();
             samples.add(&MEMBERSHIP_PEERS, &[state.as_str()], count as f64);
         }
     }
-    if let Ok(CommandAnswer::Jobs(view)) = jobs {
+    if let Ok(CommandResponse::Jobs(view)) = jobs {
         for state in JobPhase::ALL {
             let count = view.jobs.iter().filter(|job| job.state == state).count();
             samples.add(&JOB_TABLE_JOBS, &[state.as_str()], count as f64);

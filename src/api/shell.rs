@@ -26,7 +26,7 @@ use crate::api::shell_line::{self, ShellLine, ShellRequest};
 use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::commands::{AnswerText, Command, CommandAnswer, CommandRunner, RequestContext, answer, caller_of_token};
+use crate::commands::{Command, CommandResponse, CommandRunner, RequestContext, ResponseText, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -293,7 +293,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         &mut self,
         command: Result<Command, CommandError>,
         reason: Option<String>,
-    ) -> Result<CommandAnswer, CommandError> {
+    ) -> Result<CommandResponse, CommandError> {
         let command = command?;
         self.identify().await?;
         // A caller without a role needs no challenge word, because the command is refused anyway.
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn other_protocols_are_not_taken_for_commands() {
+    fn other_protocols_are_not_parsed_as_commands() {
         for line in [
             "GET / HTTP/1.1",
             "Host: x",

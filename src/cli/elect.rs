@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
-use crate::commands::AnswerText;
+use crate::commands::ResponseText;
 use crate::commands::cluster::elect::{Elect, check_candidate};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
@@ -180,7 +180,7 @@ impl Election<'_> {
         let mut signalled = std::pin::pin!(async {
             tokio::select! { _ = interrupt.recv() => (), _ = terminate.recv() => () }
         });
-        let won = tokio::select! { () = &mut signalled => None, won = self.await_lead(&me) => Some(won?) };
+        let won = tokio::select! { () = &mut signalled => None, won = self.await_leadership(&me) => Some(won?) };
         let ended = match won {
             Some((token, renewed_at)) => self.lead(&me, token, renewed_at, signalled).await,
             None => Ok(CommandErrorKind::Interrupted.exit_code()),
@@ -192,7 +192,7 @@ impl Election<'_> {
 
     /// Waits until this candidate is the leader. Returns the fencing token, and the time at which the renewal that confirmed the
     /// leadership was sent.
-    async fn await_lead(&mut self, me: &ElectionCandidate) -> Result<(u64, Instant), CommandError> {
+    async fn await_leadership(&mut self, me: &ElectionCandidate) -> Result<(u64, Instant), CommandError> {
         let mut shown = None;
         loop {
             let sent_at = Instant::now();
@@ -223,8 +223,7 @@ impl Election<'_> {
             tokio::select! { code = program.exit_code() => return code, () = signalled => {} }
             program.terminate().await
         };
-        let ended =
-            tokio::select! { code = running => Ok(code), renewed_at = self.keep_lead(me, token, renewed_at) => Err(renewed_at) };
+        let ended = tokio::select! { code = running => Ok(code), renewed_at = self.keep_leadership(me, token, renewed_at) => Err(renewed_at) };
         if let Err(renewed_at) = ended {
             drop(timeout_at(renewed_at + self.elect.ttl * 9 / 10, program.terminate()).await);
         }
@@ -243,7 +242,7 @@ impl Election<'_> {
 
     /// Renews the leadership until it is lost, or until renewals have failed for 70% of the time to live. Returns the time at
     /// which the last successful renewal was sent.
-    async fn keep_lead(&mut self, me: &ElectionCandidate, token: u64, mut renewed_at: Instant) -> Instant {
+    async fn keep_leadership(&mut self, me: &ElectionCandidate, token: u64, mut renewed_at: Instant) -> Instant {
         loop {
             let deadline = renewed_at + self.elect.ttl * 7 / 10;
             let renewal = async {

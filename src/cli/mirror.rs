@@ -12,7 +12,7 @@ use clap::Args;
 use crate::cli::client::{Client, PeerFlags};
 use crate::cli::snapshot;
 use crate::commands::arguments::duration;
-use crate::commands::cluster::snapshot::{RestoreSnapshot, SaveSnapshot, SnapshotAction, SnapshotAnswer, SnapshotCommand};
+use crate::commands::cluster::snapshot::{RestoreSnapshot, SaveSnapshot, SnapshotAction, SnapshotCommand, SnapshotResponse};
 use crate::commands::error::CommandError;
 use crate::commands::inspect::jobs::Jobs;
 use crate::telemetry::terminal;
@@ -157,7 +157,7 @@ impl Mirror {
         )?;
         snapshot.retain_jobs(|job| self.is_wanted(&job.0));
         let action = SnapshotAction::Restore(RestoreSnapshot::to_mirror(&snapshot));
-        let SnapshotAnswer::Restored(view) = standby.run(&SnapshotCommand { action })? else {
+        let SnapshotResponse::Restored(view) = standby.run(&SnapshotCommand { action })? else {
             return Err(standby.not_a_peer("no list of jobs"));
         };
         let (changes, remarks) = view.mirror_lines();

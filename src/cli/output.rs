@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use crate::commands::AnswerText;
+use crate::commands::ResponseText;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::telemetry::terminal;
 
 /// Prints a view with the fields that this version knows.
-pub(crate) fn print_view(view: &(impl AnswerText + Serialize), is_json: bool) {
+pub(crate) fn print_view(view: &(impl ResponseText + Serialize), is_json: bool) {
     if is_json {
         terminal::print_line(&serde_json::to_string(view).expect("strings always serialize"));
     } else {

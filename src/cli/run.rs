@@ -23,7 +23,7 @@ use crate::commands::inspect::version::VersionView;
 use crate::commands::job::grants::{JobOrText, PrintGrants};
 use crate::commands::syntax::{CommandSyntax, StatusArgs};
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::commands::{AnswerText, Command, CommandAnswer, help};
+use crate::commands::{Command, CommandResponse, ResponseText, help};
 use crate::core::redactable::Audience;
 use crate::node::{self, Mode};
 use crate::telemetry::terminal;
@@ -122,14 +122,14 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     if let Command::Switch(switch) = &mut command {
         switch.announce_hook();
     }
-    let (json, answer) = final_answer(client, &mut command)?;
-    if let (Command::Submit(submit), CommandAnswer::Submit(submitted)) = (&command, &answer)
+    let (json, answer) = final_response(client, &mut command)?;
+    if let (Command::Submit(submit), CommandResponse::Submit(submitted)) = (&command, &answer)
         && submit.wait
     {
         terminal::eprint(&answer.text(WIDTH_DEFAULT));
         return watch::follow(client, submitted, submit.timeout, is_json);
     }
-    if let (Command::Verify(verify), CommandAnswer::Verify(view)) = (&command, &answer)
+    if let (Command::Verify(verify), CommandResponse::Verify(view)) = (&command, &answer)
         && view.is_running()
         && !verify.show
         && !verify.stop
@@ -137,7 +137,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         watch_verification::follow(client, verify)?;
         return ask(client, Command::Verify(verify.poll_command()), is_json);
     }
-    if let (Command::Switch(switch), CommandAnswer::Switch(begun)) = (&command, &answer)
+    if let (Command::Switch(switch), CommandResponse::Switch(begun)) = (&command, &answer)
         && switch.should_wait()
     {
         let ended = watch_switch::follow(client, switch, begun.clone(), is_json)?;
@@ -148,7 +148,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     }
     if is_json {
         terminal::print_line(json.trim_end());
-    } else if let CommandAnswer::Token(TokensView { token: Some(token), .. }) = &answer {
+    } else if let CommandResponse::Token(TokensView { token: Some(token), .. }) = &answer {
         // Print only the token on stdout, so that `TOKEN=$(peer token add …)` works.
         terminal::print_line(token);
         terminal::eprint(
@@ -166,7 +166,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
 }
 
 /// Returns the exit code for an answer, and prints its faults if it reports a failure.
-fn exit_code(answer: &impl AnswerText) -> u8 {
+fn exit_code(answer: &impl ResponseText) -> u8 {
     let Some(refusal) = answer.refusal() else { return 0 };
     if !refusal.is_empty() {
         terminal::eprint_line(&refusal.to_string());
@@ -175,16 +175,16 @@ fn exit_code(answer: &impl AnswerText) -> u8 {
 }
 
 /// Returns the answer, both as JSON and parsed. A `wait` command is repeated until it finishes or times out.
-fn final_answer(client: &Client, command: &mut Command) -> Result<(String, CommandAnswer), CommandError> {
+fn final_response(client: &Client, command: &mut Command) -> Result<(String, CommandResponse), CommandError> {
     loop {
         let asked_at = Instant::now();
         let json = client.request(&command.to_request(), command.time_max())?;
         let answer = command
-            .read_answer(&json)
+            .parse_response(&json)
             .map_err(|error| client.not_a_peer(&error.to_string()))?;
         let spent = asked_at.elapsed();
         match (&mut *command, &answer) {
-            (Command::Wait(wait), CommandAnswer::Wait(view)) if view.is_pending() && spent < wait.timeout => {
+            (Command::Wait(wait), CommandResponse::Wait(view)) if view.is_pending() && spent < wait.timeout => {
                 wait.timeout -= spent
             }
             _ => return Ok((json, answer)),

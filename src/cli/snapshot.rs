@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
-use crate::commands::AnswerText;
-use crate::commands::cluster::snapshot::{SaveSnapshot, SnapshotAction, SnapshotAnswer, SnapshotCommand};
+use crate::commands::ResponseText;
+use crate::commands::cluster::snapshot::{SaveSnapshot, SnapshotAction, SnapshotCommand, SnapshotResponse};
 use crate::commands::error::CommandError;
 use crate::commands::text::{write_field, write_names};
 use crate::core::job::record::JobRecord;
@@ -110,7 +110,7 @@ fn prune(folder: &Path, prefix: &str, retain: usize) -> io::Result<()> {
 /// Fetches a new snapshot. Also returns the peer's original text, which preserves fields that this version does not know.
 pub(super) fn fetch(client: &Client, save: &SaveSnapshot) -> Result<(String, ClusterSnapshot), CommandError> {
     let action = SnapshotAction::Save(save.clone());
-    let SnapshotAnswer::Saved { snapshot: text } = client.run(&SnapshotCommand { action })? else {
+    let SnapshotResponse::Saved { snapshot: text } = client.run(&SnapshotCommand { action })? else {
         return Err(client.not_a_peer("no snapshot"));
     };
     decode(&text).map(|snapshot| (text, snapshot))
@@ -184,7 +184,7 @@ impl<'a> Contents<'a> {
     }
 }
 
-impl AnswerText for Contents<'_> {
+impl ResponseText for Contents<'_> {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
         write_field(&mut text, "cluster", &self.origin.cluster_id.0);

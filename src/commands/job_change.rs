@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
-use crate::commands::AnswerText;
+use crate::commands::ResponseText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::target::TargetView;
 use crate::core::cutover::state::{Cutover, CutoverPhase, switch_refused};
@@ -139,7 +139,7 @@ pub struct ChangeView {
     pub target: Option<TargetView>,
 }
 
-impl AnswerText for ChangeView {
+impl ResponseText for ChangeView {
     fn text(&self, _: u16) -> String {
         let done = match self.action.as_str() {
             "pause" => "paused",

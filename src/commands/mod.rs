@@ -52,7 +52,7 @@ pub const CHECKED_ANSWER_TIMEOUT: Duration = Duration::from_secs(CHECK_TIMEOUT.a
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
 pub trait PeerCommand: Serialize + DeserializeOwned + Send {
-    type Answer: AnswerText + Serialize + DeserializeOwned;
+    type Answer: ResponseText + Serialize + DeserializeOwned;
 
     /// The HTTP routes of the command. The command line uses the first route that matches the arguments.
     const ROUTES: &'static [Route];
@@ -86,7 +86,7 @@ pub trait PeerCommand: Serialize + DeserializeOwned + Send {
 }
 
 /// Renders an answer as human-readable text. The JSON output is the serialized answer itself.
-pub trait AnswerText {
+pub trait ResponseText {
     /// Returns the text, wrapped at `width` columns where possible. It ends with a newline.
     fn text(&self, width: u16) -> String;
 
@@ -97,7 +97,7 @@ pub trait AnswerText {
     }
 }
 
-pub type AnswerFuture<'a> = Pin<Box<dyn Future<Output = Result<CommandAnswer, CommandError>> + Send + 'a>>;
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<CommandResponse, CommandError>> + Send + 'a>>;
 
 /// The context of a request: the caller and the stated reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ pub struct RequestContext {
 /// Runs commands for the listeners. Implemented by the peer, and by scripted fakes in tests.
 pub trait CommandRunner: Send + Sync + 'static {
     /// Runs one command for an authorized caller.
-    fn run(&self, caller: &Caller, command: Command) -> AnswerFuture<'_>;
+    fn run(&self, caller: &Caller, command: Command) -> ResponseFuture<'_>;
 
     /// Looks up the token that a caller presents from `origin`.
     ///
@@ -131,7 +131,7 @@ pub trait CommandRunner: Send + Sync + 'static {
 }
 
 impl CommandRunner for PeerHandle {
-    fn run(&self, caller: &Caller, mut command: Command) -> AnswerFuture<'_> {
+    fn run(&self, caller: &Caller, mut command: Command) -> ResponseFuture<'_> {
         let peer = self.for_caller(caller);
         Box::pin(async move {
             let is_about_text = command.access().needs_job_text();
@@ -154,7 +154,7 @@ impl CommandRunner for PeerHandle {
 
     fn write_audit(&self, entry: AuditEntry, is_anonymous: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let entry = AuditEntry {
-            at: self.wall_text(),
+            at: self.now_rfc3339(),
             peer: self.name().to_owned(),
             ..entry
         };
@@ -208,7 +208,7 @@ pub async fn answer(
     runner: &dyn CommandRunner,
     context: &RequestContext,
     command: Command,
-) -> Result<CommandAnswer, CommandError> {
+) -> Result<CommandResponse, CommandError> {
     // Redact the answer or error for this caller only after the audit entry is written. The caller may be allowed to see details
     // that must stay out of the audit log, which viewers can read.
     let audience = if context.caller.has_role(Role::Operator) {
@@ -223,7 +223,7 @@ pub async fn answer(
         return Ok(answer);
     };
     command
-        .read_answer(&json.to_string())
+        .parse_response(&json.to_string())
         .map_err(|_| CommandError::not_ready("this answer", "it cannot be rendered"))
 }
 
@@ -231,7 +231,7 @@ async fn run_audited(
     runner: &dyn CommandRunner,
     context: &RequestContext,
     mut command: Command,
-) -> Result<CommandAnswer, CommandError> {
+) -> Result<CommandResponse, CommandError> {
     let RequestContext { caller, reason } = context;
     let name = command.name();
     let access = command.access();
@@ -263,7 +263,11 @@ async fn run_audited(
     answered
 }
 
-async fn run_with_timeout(runner: &dyn CommandRunner, caller: &Caller, command: Command) -> Result<CommandAnswer, CommandError> {
+async fn run_with_timeout(
+    runner: &dyn CommandRunner,
+    caller: &Caller,
+    command: Command,
+) -> Result<CommandResponse, CommandError> {
     let limit = command.time_max();
     match tokio::time::timeout(limit, runner.run(caller, command)).await {
         Ok(answer) => answer,
@@ -292,7 +296,7 @@ macro_rules! commands {
         #[derive(Clone, Debug, PartialEq, Serialize)]
         #[serde(untagged)]
         #[allow(clippy::large_enum_variant, reason = "an answer exists once, until it is sent")]
-        pub enum CommandAnswer {
+        pub enum CommandResponse {
             $($name(<$arguments as PeerCommand>::Answer),)+
         }
 
@@ -307,9 +311,9 @@ macro_rules! commands {
             }
 
             /// Each future is boxed separately, so that the compiler does not build one state machine for all commands.
-            fn run(self, peer: &PeerHandle) -> AnswerFuture<'_> {
+            fn run(self, peer: &PeerHandle) -> ResponseFuture<'_> {
                 match self {
-                    $(Self::$name(command) => Box::pin(async move { command.run(peer).await.map(CommandAnswer::$name) }),)+
+                    $(Self::$name(command) => Box::pin(async move { command.run(peer).await.map(CommandResponse::$name) }),)+
                 }
             }
 
@@ -329,9 +333,9 @@ macro_rules! commands {
             ///
             /// # Errors
             /// The JSON does not match this command's answer type.
-            pub fn read_answer(&self, json: &str) -> serde_json::Result<CommandAnswer> {
+            pub fn parse_response(&self, json: &str) -> serde_json::Result<CommandResponse> {
                 match self {
-                    $(Self::$name(_) => serde_json::from_str(json).map(CommandAnswer::$name),)+
+                    $(Self::$name(_) => serde_json::from_str(json).map(CommandResponse::$name),)+
                 }
             }
 
@@ -368,7 +372,7 @@ macro_rules! commands {
             }
         }
 
-        impl AnswerText for CommandAnswer {
+        impl ResponseText for CommandResponse {
             fn text(&self, width: u16) -> String {
                 match self {
                     $(Self::$name(answer) => answer.text(width),)+

@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn span_has_one_unit() {
+    fn duration_uses_largest_unit() {
         assert_eq!(
             [9_000, 300_000, 7_300_000, 200_000_000].map(span),
             ["9 s", "5 min", "2 h", "2 days"]

@@ -231,7 +231,7 @@ impl Reader<'_> {
         let may_be_empty = default.is_empty() && found.value.is_empty();
         if !rules::is_label(&found.value) && !may_be_empty {
             let fix = format!("{key} = \"{example}\"");
-            self.faults.wrong_text(&found, rules::LABEL_FORM, &fix);
+            self.faults.invalid_text(&found, rules::LABEL_FORM, &fix);
         }
         Some(found.value)
     }
@@ -261,7 +261,7 @@ impl Reader<'_> {
         let address = rules::address(&found.value);
         if address.is_none() {
             let fix = format!("{key} = \"{default}\"");
-            self.faults.wrong_text(&found, "an address and port, IP:PORT", &fix);
+            self.faults.invalid_text(&found, "an address and port, IP:PORT", &fix);
         }
         address
     }
@@ -272,7 +272,7 @@ impl Reader<'_> {
         let address = rules::address(&found.value).filter(|address| !address.ip().is_unspecified() && address.port() != 0);
         if address.is_none() {
             let expected = "IP:PORT, with an IP address that other peers can reach; host names are not supported";
-            self.faults.wrong_text(&found, expected, "peer = \"203.0.113.7:7420\"");
+            self.faults.invalid_text(&found, expected, "peer = \"203.0.113.7:7420\"");
         }
         address
     }
@@ -297,7 +297,7 @@ impl Reader<'_> {
                 Some(seed) => seeds.push(seed),
                 None => self
                     .faults
-                    .wrong_text(&found, "HOST or HOST:PORT", "seeds = [\"10.0.0.1:7420\"]"),
+                    .invalid_text(&found, "HOST or HOST:PORT", "seeds = [\"10.0.0.1:7420\"]"),
             }
         }
         seeds
@@ -357,7 +357,7 @@ impl Reader<'_> {
             let expected = "a prefix of uppercase letters, digits and _ that ends with _ and is used only by environment \
                 variables that hold secrets; or \"\" to read no secrets from the environment";
             let fix = format!("variables = \"{SECRET_VARIABLES}\"");
-            self.faults.wrong_text(found, expected, &fix);
+            self.faults.invalid_text(found, expected, &fix);
         }
         SecretStore::new(folder, variables.map_or(SECRET_VARIABLES.to_owned(), |found| found.value))
     }
@@ -373,7 +373,7 @@ impl Reader<'_> {
         let group_role = role.as_ref().map_or(Some(Role::Operator), |found| Role::parse(&found.value));
         if let (None, Some(found)) = (group_role, &role) {
             let expected = "viewer, operator or admin";
-            self.faults.wrong_text(found, expected, "group_role = \"operator\"");
+            self.faults.invalid_text(found, expected, "group_role = \"operator\"");
         }
         let loopback = section.text("loopback", "users", &mut self.faults);
         if let Some(found) = loopback
@@ -381,7 +381,7 @@ impl Reader<'_> {
             .filter(|found| !matches!(found.value.as_str(), "users" | "tokens"))
         {
             let expected = "users (local users, identified by the operating system) or tokens";
-            self.faults.wrong_text(found, expected, "loopback = \"tokens\"");
+            self.faults.invalid_text(found, expected, "loopback = \"tokens\"");
         }
         let certificate = self.path(&section, "certificate", None);
         let key = self.path(&section, "key", None);

@@ -267,7 +267,7 @@ impl<'t, 'a> Section<'t, 'a> {
             return Some(found);
         }
         let expected = format!("one of {}", words.join(", "));
-        faults.wrong_text(&found, &expected, &format!("{key} = \"{}\"", words[0]));
+        faults.invalid_text(&found, &expected, &format!("{key} = \"{}\"", words[0]));
         None
     }
 

@@ -110,7 +110,7 @@ impl FaultList {
     }
 
     /// Like [`Self::value`], and quotes the string as the value that was found.
-    pub(crate) fn wrong_text(&mut self, text: &Located<String>, expected: &str, fix: &str) {
+    pub(crate) fn invalid_text(&mut self, text: &Located<String>, expected: &str, fix: &str) {
         self.value(text, &format!("`{}`", text.value), expected, fix);
     }
 
@@ -202,7 +202,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn columns_count_characters() {
+    fn error_column_counts_characters() {
         let list = FaultList::new("a\näö = 1", JOB);
         assert_eq!(list.line_and_column("a\näö".len()), (2, 3));
     }

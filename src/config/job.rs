@@ -178,7 +178,7 @@ fn name(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobName> {
     let name = root.required_text("name", "orders", faults)?;
     if !JobName(name.value.clone()).is_valid() {
         let expected = "letters, digits, _ and -, beginning with a letter or digit, at most 64 characters";
-        faults.wrong_text(&name, expected, "name = \"orders\"");
+        faults.invalid_text(&name, expected, "name = \"orders\"");
     }
     Some(JobName(name.value))
 }
@@ -268,7 +268,7 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
         Some(found) => {
             check_identifier(&found, "meta_schema = \"peer_meta\"", faults);
             if SYSTEM_SCHEMAS.contains(&found.value.to_ascii_lowercase().as_str()) {
-                faults.wrong_text(&found, "a dedicated schema", "meta_schema = \"peer_meta\"");
+                faults.invalid_text(&found, "a dedicated schema", "meta_schema = \"peer_meta\"");
             }
             found.value
         }

@@ -36,8 +36,8 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
             continue;
         };
         match lookup_choice(&found.value, &ACTIONS) {
-            None if kind.can_be_skipped() => faults.wrong_text(&found, "one of apply, pause, skip", &fix),
-            None => faults.wrong_text(&found, "one of apply, pause", &fix),
+            None if kind.can_be_skipped() => faults.invalid_text(&found, "one of apply, pause, skip", &fix),
+            None => faults.invalid_text(&found, "one of apply, pause", &fix),
             Some(DdlAction::Skip) if !kind.can_be_skipped() => refuse_skip(&found, faults),
             Some(action) => drop(policy.kinds.insert(kind, action)),
         }
@@ -56,7 +56,7 @@ pub(crate) fn skip(policy: &mut DdlPolicy, kinds: Vec<(DdlKind, Located<String>)
                 "a single policy for {}, but the sink's `on_ddl` already sets a different policy",
                 kind.as_str()
             );
-            faults.wrong_text(&found, &expected, "skip = [\"dml.delete\"]");
+            faults.invalid_text(&found, &expected, "skip = [\"dml.delete\"]");
         } else {
             policy.kinds.insert(kind, DdlAction::Skip);
         }

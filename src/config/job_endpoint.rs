@@ -118,7 +118,7 @@ pub(crate) fn address(section: &Section<'_, '_>, faults: &mut FaultList) -> Opti
     if let Some(host) = &host
         && host.value.contains(|c: char| c.is_whitespace() || c == '/' || c == '[')
     {
-        faults.wrong_text(host, "a host name or address, without port or scheme", "host = \"10.0.0.9\"");
+        faults.invalid_text(host, "a host name or address, without port or scheme", "host = \"10.0.0.9\"");
     }
     if let Some(host) = host
         .as_ref()

@@ -255,7 +255,7 @@ fn without_braces(mut found: Located<String>) -> Located<String> {
 /// Validates a target name, in which `$1` refers to a capture group of a pattern.
 fn target_name(found: &Located<String>, groups: usize, faults: &mut FaultList) {
     if found.value.contains("${") {
-        faults.wrong_text(
+        faults.invalid_text(
             found,
             "a capture group number such as $1, without braces and not followed by a digit",
             "to = { table = \"o_$1\" }",
@@ -305,7 +305,7 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
                 let skippable = DdlKind::ALL.into_iter().filter(|(_, kind)| kind.can_be_skipped());
                 let words = skippable.map(|(word, _)| format!("ddl.{word}")).join(", ");
                 let expected = format!("dml.insert, dml.update, dml.delete, {words}");
-                faults.wrong_text(&kind, &expected, "skip = [\"dml.delete\"]");
+                faults.invalid_text(&kind, &expected, "skip = [\"dml.delete\"]");
             }
         }
     }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn link_without_a_limit_cannot_inherit_capped() {
+    fn unlimited_link_cannot_inherit_capped_mode() {
         let text = "[limits]\nlink_rate = \"20 MB/s\"\ncongestion = \"capped\"\n[link.beijing]\nrate = \"0\"\n";
         let expected = ["`link.beijing.rate` at line 5, column 8 | `capped` without a rate"];
         assert_eq!(refused(text), expected);

@@ -153,7 +153,7 @@ impl Reader<'_, '_, '_> {
         let remind = self.section.unit("remind", parse_time_ms, TIME_FORM, "4 h", self.faults);
         let rules = self.section.texts("rules", "failed", self.faults).unwrap_or_default();
         for rule in rules.iter().filter(|rule| AlertRule::parse(&rule.value).is_none()) {
-            self.faults.wrong_text(rule, &AlertRule::expected(), "rules = [\"failed\"]");
+            self.faults.invalid_text(rule, &AlertRule::expected(), "rules = [\"failed\"]");
         }
         AlertFilter {
             jobs: jobs.map(|found| found.value).unwrap_or_default(),

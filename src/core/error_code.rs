@@ -344,7 +344,7 @@ impl ErrorCode {
     }
 
     /// Whether the error concerns a secret or a server's identity, which must be verified before a secret is sent to that server.
-    pub fn is_about_secrets(self) -> bool {
+    pub fn is_secret_error(self) -> bool {
         matches!(
             self,
             Self::SecretUseForbidden

@@ -71,8 +71,8 @@ const REFUSED: [(&str, &str); 5] = [
     ("OracleConfig", "keep this job in DTLE: `peer` reads only MySQL and MariaDB"),
 ];
 
-/// Writes `[source]`, the tables and `[sink]`. `given_start` overrides the starting position in the DTLE file.
-pub(super) fn convert(tasks: DtleTasks<'_>, given_start: Option<&StartPoint>, conversion: &mut Conversion) {
+/// Writes `[source]`, the tables and `[sink]`. `explicit_start` overrides the starting position in the DTLE file.
+pub(super) fn convert(tasks: DtleTasks<'_>, explicit_start: Option<&StartPoint>, conversion: &mut Conversion) {
     let DtleTasks { mut source, mut sink } = tasks;
     let own_source = source.config.block("ConnectionConfig", conversion);
     let own_target = sink.config.block("ConnectionConfig", conversion);
@@ -84,7 +84,7 @@ pub(super) fn convert(tasks: DtleTasks<'_>, given_start: Option<&StartPoint>, co
 
     conversion.file.at(options.line).table("source");
     login(source_login, "SrcConnectionConfig", options.line, conversion);
-    let makes_copy = start(&mut options, given_start, conversion);
+    let makes_copy = start(&mut options, explicit_start, conversion);
     source.rules.write("source.", &mut conversion.file);
     tables::convert(&mut options, conversion);
 

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 
 use crate::config::job::parse_job;
 use crate::core::kafka::meta::MetaContent;
-use crate::kafka::client::fuzz_entry::decode_answers;
+use crate::kafka::client::fuzz_entry::decode_responses;
 use crate::mysql::session::Session;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
@@ -52,7 +52,7 @@ pub(super) fn server(data: &[u8]) {
 pub(super) fn kafka(data: &[u8]) {
     let Some((&version, body)) = data.split_first() else { return };
     let body = Bytes::copy_from_slice(body);
-    decode_answers((version % 18).into(), &body);
+    decode_responses((version % 18).into(), &body);
     let meta = MetaContent::from(BTreeMap::from(
         ["fence", "progress", "tables"].map(|key| (key.to_owned(), body.clone())),
     ));

@@ -13,7 +13,7 @@ use crate::mysql::source::binlog::fuzz_entry::changes_in;
 use crate::wire::batch::decode_batch;
 use crate::wire::frame::Frame;
 use crate::wire::message::{
-    GossipPacket, Hello, HelloAnswer, Message, Request, Response, SinkToSource, SourceToSink, Subscribe, TableSync,
+    GossipPacket, Hello, HelloResponse, Message, Request, Response, SinkToSource, SourceToSink, Subscribe, TableSync,
 };
 
 /// Derives a column kind from two input bytes.
@@ -167,7 +167,7 @@ pub(super) fn frame(data: &[u8]) {
     let _ = decode_batch(bytes.clone());
     let frame = Frame { kind: 0, body: bytes };
     read::<Hello>(&frame);
-    read::<HelloAnswer>(&frame);
+    read::<HelloResponse>(&frame);
     read::<TableSync>(&frame);
     read::<GossipPacket>(&frame);
     read::<Subscribe>(&frame);

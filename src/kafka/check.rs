@@ -20,7 +20,7 @@ use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::{connect, producer_settings};
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic;
-use crate::kafka::topics::{self, NeededTopic};
+use crate::kafka::topics::{self, RequiredTopic};
 use crate::mysql::preflight::{check_secret, is_loopback};
 
 pub(crate) async fn check(sink: &KafkaSink, question: &CheckRequest) -> Vec<Finding> {
@@ -51,8 +51,8 @@ impl ClusterCheck<'_> {
             format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count()),
         ));
         let encoder = self.check_format();
-        let mut needed = NeededTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
-        needed.push(NeededTopic::meta(self.sink));
+        let mut needed = RequiredTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
+        needed.push(RequiredTopic::meta(self.sink));
         let found = topics::describe(&client, &needed).await?;
         self.check_topics(&client, &needed, &found).await?;
         self.check_meta_topic(&client, &found).await?;
@@ -103,7 +103,7 @@ impl ClusterCheck<'_> {
     async fn check_topics(
         &mut self,
         client: &KafkaClient,
-        needed: &[NeededTopic<'_>],
+        needed: &[RequiredTopic<'_>],
         found: &BTreeMap<String, TopicFacts>,
     ) -> Result<(), KafkaError> {
         let unfit = needed

@@ -17,11 +17,11 @@ use crate::kafka::client::producer::KafkaProducer;
 use crate::kafka::connection::producer_settings;
 use crate::kafka::error::KafkaError;
 use crate::kafka::record_writer::RecordWriter;
-use crate::kafka::topics::{self, NeededTopic};
+use crate::kafka::topics::{self, RequiredTopic};
 
 /// Returns what is committed in the meta topic, without disturbing its owner. A topic that does not exist is empty.
 pub(super) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
-    let topic = [NeededTopic::meta(sink)];
+    let topic = [RequiredTopic::meta(sink)];
     let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
         return Ok(MetaContent::default());
     };
@@ -122,13 +122,17 @@ async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaConte
         return Err(KafkaError::Hanging(unknown.clone()));
     }
     if let Some(last) = last.filter(|_| !hanging.is_empty()) {
-        repeat_markers(&mut producer, &hanging, last.is_committed).await?;
+        rewrite_markers(&mut producer, &hanging, last.is_committed).await?;
     }
     Ok(producer)
 }
 
 /// Writes the missing markers to these partitions with an empty transaction.
-async fn repeat_markers(producer: &mut KafkaProducer, hanging: &[HangingTransaction], is_commit: bool) -> Result<(), KafkaError> {
+async fn rewrite_markers(
+    producer: &mut KafkaProducer,
+    hanging: &[HangingTransaction],
+    is_commit: bool,
+) -> Result<(), KafkaError> {
     for HangingTransaction {
         topic,
         partition,

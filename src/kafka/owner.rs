@@ -19,7 +19,7 @@ use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::{self, MetaWriter, now_ms};
 use crate::kafka::record_writer::RecordWriter;
-use crate::kafka::topics::{self, NeededTopic};
+use crate::kafka::topics::{self, RequiredTopic};
 
 #[derive(Debug)]
 pub(super) struct KafkaOwner {
@@ -36,7 +36,7 @@ impl KafkaOwner {
         // allowed to acquire the job.
         let seen = meta_topic::read(client, sink).await?;
         FenceRecord::acquired(seen.fence()?.as_ref(), &request, now_ms())?;
-        topics::ensure(client, &[NeededTopic::meta(sink)], &BTreeMap::new()).await?;
+        topics::ensure(client, &[RequiredTopic::meta(sink)], &BTreeMap::new()).await?;
         Self::from_writer(MetaWriter::take_over(client, sink, &seen).await?, request).await
     }
 

@@ -14,7 +14,7 @@ use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::connection::producer_settings;
 use crate::kafka::error::KafkaError;
 use crate::kafka::record_writer::RecordWriter;
-use crate::kafka::topics::{self, NeededTopic};
+use crate::kafka::topics::{self, RequiredTopic};
 
 /// Bytes of a topic's size limit that are reserved for the batch header and compression framing. A further 1/512 of the limit is
 /// reserved as well.
@@ -48,7 +48,7 @@ impl Publisher {
                 records: Vec::new(),
             });
         };
-        let facts = topics::ensure(client, &NeededTopic::for_format(sink, encoder.topics()), written).await?;
+        let facts = topics::ensure(client, &RequiredTopic::for_format(sink, encoder.topics()), written).await?;
         let mut topics = Vec::new();
         for (at, facts) in facts.iter().enumerate() {
             let limit = facts.record_bytes_max.min(producer_settings(sink).largest_record_bytes());

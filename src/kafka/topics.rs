@@ -26,13 +26,13 @@ const META_CONFIG: [(&str, &str); 5] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct NeededTopic<'a> {
+pub(super) struct RequiredTopic<'a> {
     sink: &'a KafkaSink,
     /// How the format uses the topic; `None` for the meta topic.
     used: Option<&'a TopicUse>,
 }
 
-impl<'a> NeededTopic<'a> {
+impl<'a> RequiredTopic<'a> {
     pub(crate) fn meta(sink: &'a KafkaSink) -> Self {
         Self { sink, used: None }
     }
@@ -133,7 +133,7 @@ impl<'a> NeededTopic<'a> {
 /// Describes the topics that exist, and ignores the others.
 pub(super) async fn describe(
     client: &KafkaClient,
-    topics: &[NeededTopic<'_>],
+    topics: &[RequiredTopic<'_>],
 ) -> Result<BTreeMap<String, TopicFacts>, KafkaError> {
     Ok(client
         .describe_topics(&topics.iter().map(|topic| topic.name().to_owned()).collect::<Vec<_>>())
@@ -141,11 +141,11 @@ pub(super) async fn describe(
 }
 
 /// Returns the creation settings for the topics that were not `found`.
-pub(super) fn missing(topics: &[NeededTopic<'_>], found: &BTreeMap<String, TopicFacts>) -> Vec<NewTopicSpec> {
+pub(super) fn missing(topics: &[RequiredTopic<'_>], found: &BTreeMap<String, TopicFacts>) -> Vec<NewTopicSpec> {
     topics
         .iter()
         .filter(|topic| !found.contains_key(topic.name()))
-        .map(NeededTopic::spec)
+        .map(RequiredTopic::spec)
         .collect()
 }
 
@@ -153,7 +153,7 @@ pub(super) fn missing(topics: &[NeededTopic<'_>], found: &BTreeMap<String, Topic
 /// `written` holds the partition counts of the topics that the job has already written to.
 pub(super) async fn ensure(
     client: &KafkaClient,
-    topics: &[NeededTopic<'_>],
+    topics: &[RequiredTopic<'_>],
     written: &BTreeMap<String, u32>,
 ) -> Result<Vec<TopicFacts>, KafkaError> {
     let mut found = describe(client, topics).await?;

@@ -20,7 +20,7 @@ pub async fn login_end_ms(database: &DatabaseSpec) -> Result<Option<u64>, Error>
     let mut session = Session::connect(database).await?;
     let certificate = match database.tls {
         TlsMode::Disabled => None,
-        _ => certificate_end_s(&mut session).await?,
+        _ => certificate_expiry_s(&mut session).await?,
     };
     let password = match session.first::<Option<u64>>(PASSWORD_END).await {
         Ok(end) => end.flatten(),
@@ -36,7 +36,7 @@ pub async fn login_end_ms(database: &DatabaseSpec) -> Result<Option<u64>, Error>
         .map(|end_s| end_s.saturating_mul(1000)))
 }
 
-async fn certificate_end_s(session: &mut Session) -> Result<Option<u64>, Error> {
+async fn certificate_expiry_s(session: &mut Session) -> Result<Option<u64>, Error> {
     let status: Option<(String, String)> = session.first("SHOW STATUS LIKE 'Ssl_server_not_after'").await?;
     let date = HEXLOWER.encode(status.unwrap_or_default().1.as_bytes());
     let sql = format!("SELECT TIMESTAMPDIFF(SECOND, '1970-01-01', STR_TO_DATE(_ascii x'{date}', '%b %e %T %Y GMT'))");

@@ -225,11 +225,11 @@ impl Session {
     }
 
     fn with_origin<'a>(&self, statement: &'a [u8]) -> Cow<'a, [u8]> {
-        let begins_with = |word: &&str| {
+        let new_controller = |word: &&str| {
             let start = statement.get(..word.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
         };
-        if self.origin.is_local() || !DEFINING.iter().any(begins_with) {
+        if self.origin.is_local() || !DEFINING.iter().any(new_controller) {
             return Cow::Borrowed(statement);
         }
         Cow::Owned([self.origin.comment().as_bytes(), statement].concat())
@@ -500,13 +500,13 @@ async fn open(
     let (conn, proxy) = entered
         .map_err(|_| timed_out(address))?
         .map_err(|_| driver_panic(address))?
-        .map_err(at_connect)?;
-    let conn = conn.map_err(|error| at_connect(classify(address, "connect", error)))?;
+        .map_err(connect_error)?;
+    let conn = conn.map_err(|error| connect_error(classify(address, "connect", error)))?;
     Ok((conn, proxy))
 }
 
 /// A connection that is lost during the login counts as unreachable.
-fn at_connect(error: Error) -> Error {
+fn connect_error(error: Error) -> Error {
     match error {
         Error::Lost { address, reason } => Error::Unreachable { address, reason },
         other => other,

@@ -39,7 +39,7 @@ pub(crate) fn end_prepared(xids: &[String]) -> String {
 
 /// Returns SQL that moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint
 /// names are unique per schema and would collide with those of the new table.
-pub(crate) fn move_aside(table: &TableName) -> String {
+pub(crate) fn rename_to_backup(table: &TableName) -> String {
     let kept: String = table.schema.chars().take(NAME_CHARS_MAX - ASIDE.len()).collect();
     let schema = format!("{kept}{ASIDE}");
     format!(
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn backup_schema_name_fits_limit() {
-        let sql = move_aside(&TableName::new("s".repeat(64), "t"));
+        let sql = rename_to_backup(&TableName::new("s".repeat(64), "t"));
         assert!(sql.contains(&format!("`{}_before_peer`.`t`", "s".repeat(52))), "{sql}");
     }
 }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::actors::requests::target_commands;
 use crate::commands::error::CommandError;
-use crate::commands::{self, Command, CommandAnswer, RequestContext};
+use crate::commands::{self, Command, CommandResponse, RequestContext};
 use crate::config::cluster::parse_cluster;
 use crate::config::flags::Overrides;
 use crate::config::secrets::KnownPassword;
@@ -58,7 +58,7 @@ impl EmbeddedPeer {
         Ok(Self { parts, _folder: folder })
     }
 
-    pub(crate) async fn run(&self, command: Command) -> Result<CommandAnswer, CommandError> {
+    pub(crate) async fn run(&self, command: Command) -> Result<CommandResponse, CommandError> {
         let context = RequestContext {
             caller: Caller::this_peer(),
             reason: String::new(),

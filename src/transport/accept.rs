@@ -24,7 +24,7 @@ use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
-use crate::wire::message::{Hello, HelloAnswer};
+use crate::wire::message::{Hello, HelloResponse};
 
 /// Maximum accepted streams waiting in the queue. Large enough for every peer of a large cluster to open a stream at the same
 /// time.
@@ -176,7 +176,7 @@ impl AcceptContext {
         if let Err(HelloRefusal { code, text }) = validate(&self.local, &hello, &peer) {
             self.refusals.log(addr, code, &text);
             stream
-                .send(&HelloAnswer::Refused {
+                .send(&HelloResponse::Refused {
                     code: code.to_string(),
                     text,
                 })
@@ -187,7 +187,7 @@ impl AcceptContext {
             return Ok(());
         };
         stream.set_priority(priority(hello.kind));
-        stream.send(&HelloAnswer::Accepted).await?;
+        stream.send(&HelloResponse::Accepted).await?;
         place.send(IncomingStream {
             peer,
             addr,

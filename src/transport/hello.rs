@@ -14,7 +14,7 @@ use crate::transport::error::TransportError;
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
-use crate::wire::message::{Hello, HelloAnswer, StreamKind};
+use crate::wire::message::{Hello, HelloResponse, StreamKind};
 
 /// This peer's identity and settings for the hello exchange.
 #[derive(Clone, Debug)]
@@ -79,9 +79,9 @@ async fn greet_on(
             kind,
         })
         .await?;
-    match stream.recv::<HelloAnswer>().await? {
-        HelloAnswer::Accepted => Ok(stream),
-        HelloAnswer::Refused { code, text } => {
+    match stream.recv::<HelloResponse>().await? {
+        HelloResponse::Accepted => Ok(stream),
+        HelloResponse::Refused { code, text } => {
             let code = code.parse().unwrap_or(ErrorCode::PeerRefused);
             Err(TransportError::Refused { addr, code, text })
         }

@@ -106,12 +106,12 @@ mod tests {
 
     const MTU: u16 = 1200;
 
-    fn begins_with(algorithm: Congestion) -> Box<dyn Controller> {
+    fn new_controller(algorithm: Congestion) -> Box<dyn Controller> {
         Arc::new(LinkControls(algorithm)).build(Instant::now(), MTU)
     }
 
     /// Clones and downcasts a controller, as `LinkControl::of` does with the state that quinn returns.
-    fn handed_out(control: &dyn Controller) -> Box<LinkControl> {
+    fn downcast_control(control: &dyn Controller) -> Box<LinkControl> {
         control.clone_box().into_any().downcast().expect("is ours")
     }
 
@@ -122,30 +122,30 @@ mod tests {
 
     #[test]
     fn algorithm_changes_on_live_connection() {
-        let mut control = begins_with(Congestion::Cubic);
+        let mut control = new_controller(Congestion::Cubic);
         let cubic = control.window();
         lose(&mut *control);
         let cut = control.window();
         assert!(cut < cubic, "Cubic gives way at one loss: {cut} after {cubic}");
 
-        handed_out(&*control).choose(Congestion::Capped(10_000_000));
+        downcast_control(&*control).choose(Congestion::Capped(10_000_000));
         let capped = control.window();
         lose(&mut *control);
         assert!(capped > cubic, "{capped} after {cubic}");
         assert_eq!(control.window(), capped, "a rate does not give way at one loss");
 
-        handed_out(&*control).choose(Congestion::Cubic);
+        downcast_control(&*control).choose(Congestion::Cubic);
         assert_eq!(control.window(), cut, "Cubic goes on where it was");
     }
 
     #[test]
     fn algorithm_is_per_connection() {
-        let one = begins_with(Congestion::Cubic);
-        let other = begins_with(Congestion::Cubic);
+        let one = new_controller(Congestion::Cubic);
+        let other = new_controller(Congestion::Cubic);
         let before = other.window();
-        handed_out(&*one).choose(Congestion::Capped(10_000_000));
+        downcast_control(&*one).choose(Congestion::Capped(10_000_000));
         assert_eq!(other.window(), before);
         assert!(one.window() > before);
-        assert_eq!(begins_with(Congestion::Capped(10_000_000)).window(), one.window());
+        assert_eq!(new_controller(Congestion::Capped(10_000_000)).window(), one.window());
     }
 }

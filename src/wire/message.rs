@@ -35,7 +35,7 @@ use crate::wire::error::WireError;
 use crate::wire::frame::{DATA, Frame, body_bytes_max};
 use crate::wire::json::Json;
 
-/// Version of everything on the wire except `Hello` and `HelloAnswer`, which never change so that peers can detect a version
+/// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
 /// mismatch. Peers with a different version are rejected.
 pub const WIRE_VERSION: u32 = 1;
 
@@ -81,7 +81,7 @@ macro_rules! messages {
 // definitions, and a report or a table sync carries many records.
 messages! {
     Hello = 1,
-    HelloAnswer = 2,
+    HelloResponse = 2,
     SinkToSource = 3,
     Request = 4,
     Response = 5,
@@ -115,7 +115,7 @@ pub enum StreamKind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum HelloAnswer {
+pub enum HelloResponse {
     Accepted,
     /// The stream is refused, and ends after this message.
     Refused {

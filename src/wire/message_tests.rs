@@ -100,8 +100,8 @@ fn subscribe() -> Subscribe {
 
 golden! {
     hello_has_golden_bytes: Hello { wire_version: WIRE_VERSION, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
-    hello_accepted_has_golden_bytes: HelloAnswer::Accepted => "010100";
-    hello_refused_has_golden_bytes: HelloAnswer::Refused { code: "PEER1202".into(), text: "no".into() } => "010101085045455231323032026e6f";
+    hello_accepted_has_golden_bytes: HelloResponse::Accepted => "010100";
+    hello_refused_has_golden_bytes: HelloResponse::Refused { code: "PEER1202".into(), text: "no".into() } => "010101085045455231323032026e6f";
     subscribe_has_golden_bytes: subscribe() => with_json(&with_json("0101066f726465727301fb2c0102026e31", SPEC, ""), PROGRESS, "fc00001000");
     credit_has_golden_bytes: SinkToSource::Credit { bytes: 65_536 } => "010100fc00000100";
     rate_has_golden_bytes: SinkToSource::Rate { bytes_per_s: 5 } => "01010205";
@@ -177,7 +177,7 @@ fn round_trip<T: Message>(message: &T) -> Result<T, WireError> {
     T::from_frame(&message.to_frame())
 }
 
-fn read_as_everything(bytes: &[u8]) {
+fn decode_all_types(bytes: &[u8]) {
     fn read<T: Message>(bytes: &[u8]) {
         let _ = T::from_frame(&Frame {
             kind: T::KIND,
@@ -185,7 +185,7 @@ fn read_as_everything(bytes: &[u8]) {
         });
     }
     read::<Hello>(bytes);
-    read::<HelloAnswer>(bytes);
+    read::<HelloResponse>(bytes);
     read::<SinkToSource>(bytes);
     read::<Request>(bytes);
     read::<Response>(bytes);
@@ -201,7 +201,7 @@ proptest! {
         let kind = [StreamKind::Gossip, StreamKind::TableSync, StreamKind::Subscribe, StreamKind::Control][kind];
         let hello = Hello { wire_version, cluster_name: a.clone(), node_id: NodeId(b.clone()), kind };
         prop_assert_eq!(round_trip(&hello), Ok(hello));
-        let answer = HelloAnswer::Refused { code: a, text: b };
+        let answer = HelloResponse::Refused { code: a, text: b };
         prop_assert_eq!(round_trip(&answer), Ok(answer));
     }
 
@@ -254,8 +254,8 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(mut bytes: Vec<u8>) {
-        read_as_everything(&bytes);
+        decode_all_types(&bytes);
         bytes.splice(0..0, [1, 1]);
-        read_as_everything(&bytes);
+        decode_all_types(&bytes);
     }
 }

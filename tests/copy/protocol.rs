@@ -55,7 +55,7 @@ async fn write_and_finish(word: &str, statements: &[&str]) {
                 }
                 fixture.read().await;
             }
-            When::InsideTheView => fixture.read_around(statements).await,
+            When::InsideTheView => fixture.read_with_writes(statements).await,
             When::AfterTheMark => {
                 fixture.read().await;
                 for statement in statements {
@@ -98,7 +98,7 @@ async fn commit_before_the_high_mark_is_merged_into_the_chunk() {
     let mut fixture = three_ranges("stalled").await;
     fixture.follow().await;
     fixture
-        .read_around(&["UPDATE {t} SET v = 9 WHERE id = 15", "DELETE FROM {t} WHERE id = 20"])
+        .read_with_writes(&["UPDATE {t} SET v = 9 WHERE id = 15", "DELETE FROM {t} WHERE id = 20"])
         .await;
     assert!(
         !fixture.close(),
@@ -164,7 +164,7 @@ async fn chunk_from_a_different_server_is_a_retryable_error() {
 #[ignore = "needs MySQL"]
 async fn ddl_during_a_read_discards_the_chunk() {
     let mut fixture = three_ranges("ddl").await;
-    fixture.chunks.begin_view().await.expect("opens a view");
+    fixture.chunks.begin_read_view().await.expect("opens a view");
     fixture.write("ALTER TABLE {t} ADD COLUMN w INT, ALGORITHM = COPY").await;
     let key = fixture.table.key.clone().expect("keyed");
     let range = KeyRange { low: None, high: None };

@@ -146,7 +146,7 @@ async fn chunk_closes_across_a_binlog_rotation() {
     let mut fixture = CopyFixture::new("rotated", KEYED, &[ROWS]).await;
     fixture.open(2).await;
     fixture
-        .read_around(&["UPDATE {t} SET v = 7 WHERE id = 10", "FLUSH BINARY LOGS"])
+        .read_with_writes(&["UPDATE {t} SET v = 7 WHERE id = 10", "FLUSH BINARY LOGS"])
         .await;
     fixture.follow().await;
     assert!(fixture.close(), "the stream is at the mark");

@@ -264,7 +264,7 @@ fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn only_peer_itself_can_mark_a_write_as_replicated() {
+fn origin_marker_cannot_be_forged() {
     let sites = TestCluster::two_way("marks");
     let (other, meta) = (sites.site_text(1, "SELECT @@server_uuid"), &sites.schema.meta);
     sites.on_site(

@@ -221,10 +221,10 @@ impl CopyFixture {
     }
 
     /// The same in steps: the view is opened, `meanwhile` runs, then rows and mark are read.
-    pub async fn read_around(&mut self, meanwhile: &[&str]) {
+    pub async fn read_with_writes(&mut self, meanwhile: &[&str]) {
         use peer::mysql::source::chunks::chunk_reader::Selected;
         self.await_visibility().await;
-        self.chunks.begin_view().await.expect("opens a view");
+        self.chunks.begin_read_view().await.expect("opens a view");
         for statement in meanwhile {
             self.write(statement).await;
         }
@@ -237,7 +237,7 @@ impl CopyFixture {
         let Selected::Rows(rows) = selected else {
             panic!("expected rows, found {selected:?}")
         };
-        self.chunks.end_view().await.expect("closes the view");
+        self.chunks.end_read_view().await.expect("closes the view");
         let high_mark = self.chunks.high_mark().await.expect("a mark");
         let read = ReadRows {
             rows,

@@ -34,15 +34,15 @@ pub struct TestPeer {
 impl PeerGroup {
     /// A cluster with a fresh key and no peers.
     pub fn new(word: &str) -> Self {
-        Self::with_build(word, None)
+        Self::with_binary(word, None)
     }
 
     /// The same for peers of this binary, for the baseline of a benchmark. They are asked over HTTP, which every version understands.
-    pub fn of_build(word: &str, binary: PathBuf) -> Self {
-        Self::with_build(word, Some(binary))
+    pub fn from_binary(word: &str, binary: PathBuf) -> Self {
+        Self::with_binary(word, Some(binary))
     }
 
-    fn with_build(word: &str, build: Option<PathBuf>) -> Self {
+    fn with_binary(word: &str, build: Option<PathBuf>) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let folder = guard::folder().join(format!("{word}-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir_all(&folder).expect("folder of the cluster");

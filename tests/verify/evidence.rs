@@ -135,7 +135,7 @@ fn lost_progress_is_not_mistaken_for_a_first_start() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn job_follows_its_address_to_a_new_server() {
+fn job_reconnects_when_its_address_moves() {
     let mut cluster = TestCluster::builder("blue").tables(&["t"]).private_source(&[]).build();
     let (blue, green) = (cluster.source, servers::start("green", &[]));
     let proxy = cluster.runtime.block_on(Line::to(blue.port));

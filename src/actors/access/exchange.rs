@@ -146,7 +146,7 @@ impl SharedAccess {
     }
 
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.
-    pub async fn answer_revocations(&self, theirs: RevocationList) -> Response {
+    pub async fn handle_revocations(&self, theirs: RevocationList) -> Response {
         self.merge_revocations(theirs).await;
         Response::RevocationsShared {
             list: Json::new(self.revocations.list()),

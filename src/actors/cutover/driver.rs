@@ -256,7 +256,7 @@ impl Driver<'_> {
         if self.state.options.wait_for_quiet {
             self.note("Waiting until applications stop writing to the job's tables.".to_owned())
                 .await;
-            self.await_quiet().await?;
+            self.await_idle().await?;
         } else {
             self.note(format!("Writes are held on {}.", format_address(&self.state.source)))
                 .await;
@@ -349,7 +349,7 @@ impl Driver<'_> {
 
     /// Waits until the source is quiet: no transaction is writing to the job's tables, the target has caught up, and no row has
     /// been replicated for `QUIET`.
-    async fn await_quiet(&mut self) -> Result<(), Fault> {
+    async fn await_idle(&mut self) -> Result<(), Fault> {
         let mut written = None;
         let mut since = Instant::now();
         loop {

@@ -33,7 +33,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
         for record in peer.jobs().view().records() {
             let name = &record.name;
             for cutover in Cutover::all(record).filter(|cutover| cutover.phase != CutoverPhase::Abandoned) {
-                if old_source::is_watched_here(&peer, record, &cutover) {
+                if old_source::is_watched_locally(&peer, record, &cutover) {
                     let key = (name.clone(), "old-source", cutover.initiator.clone(), cutover.number);
                     let start = || {
                         spawn_for_job(

@@ -10,7 +10,7 @@ use tracing::{debug, error};
 use crate::actors::binlog_watch::source_peer;
 use crate::actors::handle::PeerHandle;
 use crate::core::cutover::failback::failback_name;
-use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
+use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::mysql::cutover::closed_source;
@@ -19,7 +19,7 @@ use crate::mysql::source::binlog::reader::ReaderOptions;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-pub(super) fn is_watched_here(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
+pub(super) fn is_watched_locally(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
     is_closed(peer, record, cutover) && source_peer(record, &peer.view()).as_ref() == Some(peer.node())
 }
 
@@ -37,11 +37,11 @@ fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
 pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cutover) {
     let Some(spec) = record
         .job_spec()
-        .filter(|_| SourceBreach::of(&record).is_none_or(|breach| !breach.is_write))
+        .filter(|_| SourceViolation::of(&record).is_none_or(|breach| !breach.is_write))
     else {
         return;
     };
-    let publish = async |breach: SourceBreach| {
+    let publish = async |breach: SourceViolation| {
         if is_closed(&peer, &record, &cutover) {
             error!(job = %record.name, reason = %breach.text, "the old source of a switched job is not protected from writes");
             while peer

@@ -125,7 +125,7 @@ impl JobTable {
             name: name.clone(),
             change,
             author: self.author.clone(),
-            at: self.clock.wall_text(),
+            at: self.clock.now_rfc3339(),
             reply,
         };
         self.requests.try_send(order).map_err(|_| JobTableError::Busy)?;

@@ -20,7 +20,7 @@ use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::spec::{JobSpec, SinkSpec, Task};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::RetryReport;
-use crate::core::job::update_plan::restarting_part;
+use crate::core::job::update_plan::restart_fields;
 use crate::core::member::Roster;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{Nomination, NominationEffect, NominationEvent, NominationPhase};
@@ -208,7 +208,7 @@ impl JobNomination {
     /// Returns a value that changes whenever the sink must be restarted.
     fn revision(&self, id: &JobId) -> u64 {
         let restart = self.record.as_ref().map_or(0, |record| record.restart);
-        let fixed = self.run.as_ref().map(|run| canonical_json(&restarting_part(&run.spec)));
+        let fixed = self.run.as_ref().map(|run| canonical_json(&restart_fields(&run.spec)));
         let fixed = fixed.unwrap_or_default();
         let skips = self.record.iter().flat_map(|record| record.skips.keys());
         let skips: String = skips.map(|gtid| format!("{gtid} ")).collect();
@@ -369,7 +369,7 @@ fn retry_report(peer: &str, standing: RetryStatus, is_trying: bool, error: &Erro
         attempts_max: standing.attempts_max,
         moves: standing.moves,
         moves_max: standing.moves_max,
-        next_at: (!is_trying).then(|| clock.wall_text_in(wait)),
+        next_at: (!is_trying).then(|| clock.rfc3339_after(wait)),
         next_in_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
         error: error.clone(),
     }

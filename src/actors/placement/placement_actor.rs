@@ -91,7 +91,7 @@ impl PlacementState {
                 continue;
             };
             let mut events = nomination.events(&id, &view, first_sync);
-            nomination.explain(|| self.args.ports.clock.wall_text());
+            nomination.explain(|| self.args.ports.clock.now_rfc3339());
             if is_late && nomination.is_active() {
                 events.push(NominationEvent::GossipLate { late_ms: late.late_ms });
             }
@@ -208,7 +208,7 @@ impl PlacementState {
                     reason: text,
                     cause: Box::new(cause),
                     author: self.args.me.name().to_owned(),
-                    at: self.args.ports.clock.wall_text(),
+                    at: self.args.ports.clock.now_rfc3339(),
                 });
                 self.record(id, failed);
             }

@@ -15,7 +15,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
 use crate::actors::targets;
-use crate::core::check::cluster::{self, ReachAnswer};
+use crate::core::check::cluster::{self, ProbeResult};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{
     CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, ReplicaIds, Side, SourceFacts,
@@ -109,7 +109,7 @@ async fn check_reachability(spec: &JobSpec) -> CheckReport {
 }
 
 /// A peer's check report, and its clock reading relative to this peer's clock.
-pub(super) struct PeerAnswer {
+pub(super) struct PeerResponse {
     pub(super) report: CheckReport,
     clock: ClockReading,
 }
@@ -179,7 +179,7 @@ async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Rea
             Ok(answered) => (text(answered.report.source_lost), text(answered.report.target_lost)),
             Err(reason) => (Some((reason.clone().into(), false)), Some((reason.into(), false))),
         };
-        let reach = |lost: Option<(Redactable, bool)>| ReachAnswer {
+        let reach = |lost: Option<(Redactable, bool)>| ProbeResult {
             peer: member.id.clone(),
             name: member.name.clone(),
             is_refused: lost.as_ref().is_some_and(|(_, is_refused)| *is_refused),
@@ -215,7 +215,7 @@ pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: T
             .map(|(peer, _)| ask(me, peer, question, REACH_TIMEOUT)),
     );
     while let Some(answered) = answers.next().await {
-        if let Ok(PeerAnswer {
+        if let Ok(PeerResponse {
             report: CheckReport {
                 certificate: Some(digits),
                 ..
@@ -230,12 +230,17 @@ pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: T
 }
 
 /// Runs one part of a check on the given peer, which may be this peer.
-pub(super) async fn ask(me: &PeerContext, peer: &NodeId, question: &CheckRequest, limit: Duration) -> Result<PeerAnswer, String> {
+pub(super) async fn ask(
+    me: &PeerContext,
+    peer: &NodeId,
+    question: &CheckRequest,
+    limit: Duration,
+) -> Result<PeerResponse, String> {
     let late = format!("no answer within {} s", limit.as_secs());
     if me.is_self(peer) {
         let report = timeout(limit, handle_check(me, question.clone())).await.map_err(|_| late)?;
         let clock = ClockReading::default();
-        return Ok(PeerAnswer { report, clock });
+        return Ok(PeerResponse { report, clock });
     }
     let address = me.address_of(peer).ok_or("the peer's address is unknown")?;
     let asked_us = me.clock().wall_us();
@@ -253,7 +258,7 @@ pub(super) async fn ask(me: &PeerContext, peer: &NodeId, question: &CheckRequest
     let work_us = report.answered_us.saturating_sub(report.received_us);
     // The elapsed time minus the peer's processing time is the network round trip.
     let clock = ClockReading::new(asked_us, report.received_us, back_us.saturating_sub(work_us));
-    Ok(PeerAnswer { report, clock })
+    Ok(PeerResponse { report, clock })
 }
 
 struct CheckRun<'a> {
@@ -320,7 +325,7 @@ impl CheckRun<'_> {
 }
 
 /// Returns the answer, or an error if the connection to the database was lost during the check.
-pub(super) fn require_connected(answered: PeerAnswer) -> Result<PeerAnswer, String> {
+pub(super) fn require_connected(answered: PeerResponse) -> Result<PeerResponse, String> {
     let report = &answered.report;
     match report.source_lost.as_ref().or(report.target_lost.as_ref()) {
         Some(lost) => Err(lost.fault.found.to_string()),
@@ -330,8 +335,8 @@ pub(super) fn require_connected(answered: PeerAnswer) -> Result<PeerAnswer, Stri
 
 #[derive(Default)]
 struct Reachability {
-    source: Vec<ReachAnswer>,
-    target: Vec<ReachAnswer>,
+    source: Vec<ProbeResult>,
+    target: Vec<ProbeResult>,
 }
 
 fn text(lost: Option<ConnectFailure>) -> Option<(Redactable, bool)> {
@@ -339,7 +344,7 @@ fn text(lost: Option<ConnectFailure>) -> Option<(Redactable, bool)> {
         let fault = lost.fault;
         // Include the suggested fix only for problems with secrets, which are specific to this peer. For an unreachable database,
         // every peer would repeat the same advice.
-        let found = if fault.code.is_about_secrets() {
+        let found = if fault.code.is_secret_error() {
             format!("{} {}; {}", fault.code, fault.found, fault.fix).into()
         } else {
             fault.found
@@ -350,7 +355,7 @@ fn text(lost: Option<ConnectFailure>) -> Option<(Redactable, bool)> {
 
 /// Copies the connection test results into the roster, for constraints on `attr.reach.…`. This is needed because peers do not
 /// probe the databases of a job that is not running.
-fn record_reachability(roster: &mut [Member], address: &str, reached_by: &[ReachAnswer]) {
+fn record_reachability(roster: &mut [Member], address: &str, reached_by: &[ProbeResult]) {
     for member in roster {
         let is_reached = reached_by.iter().any(|one| one.peer == member.id && one.fault.is_none());
         if is_reached {

@@ -77,7 +77,7 @@ pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job:
         &format!("{sender} with {key}"),
     );
     let entry = AuditEntry {
-        at: peer.wall_text(),
+        at: peer.now_rfc3339(),
         peer: peer.name().to_owned(),
         ..AuditEntry::new(&caller, action, "", "").for_job(Some(job).filter(JobName::is_valid))
     };

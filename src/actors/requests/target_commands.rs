@@ -70,7 +70,7 @@ pub(crate) async fn fence_target(
         instance: record.instance().clone(),
         target_uuid: ended.target_uuid.clone(),
         spec: record.newest_spec().map(|(dot, _)| dot.clone()).unwrap_or_default(),
-        at: peer.wall_text(),
+        at: peer.now_rfc3339(),
         began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
         last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
         ..Claim::default()

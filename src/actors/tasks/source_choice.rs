@@ -10,7 +10,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
 use crate::core::placement::ranking::{Outcome, RankContext, rank_with};
-use crate::flow::sink::task::{ChooseSource, LeaveSource, SourcePeer};
+use crate::flow::sink::task::{ChooseSource, SourceMonitor, SourcePeer};
 
 /// Returns a function that chooses the highest-ranked eligible peer for the job's current spec. Peers in its `avoid` argument
 /// rank last.
@@ -45,7 +45,7 @@ pub(crate) fn source_monitor(
     choose: ChooseSource,
     spec: watch::Receiver<Arc<JobSpec>>,
     roster: watch::Receiver<Arc<Roster>>,
-) -> LeaveSource {
+) -> SourceMonitor {
     Arc::new(move |source: NodeId| {
         let choose = choose.clone();
         let mut spec = spec.clone();

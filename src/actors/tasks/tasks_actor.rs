@@ -70,7 +70,7 @@ impl TasksState {
         let name = start.job.name.clone();
         if self.stopping.is_some() || self.sinks.get(&name).is_some_and(LocalSink::is_running) {
             let report = FlowError::Died("another sink task of the job is still shutting down on this peer".into())
-                .report(self.me.wall_text());
+                .report(self.me.now_rfc3339());
             self.notify_placement(PlacementMsg::Ended {
                 job: start.job,
                 disposition: Some(Disposition::Retry),
@@ -154,7 +154,7 @@ impl TasksState {
                 claim
             }
             SinkEvent::SourceFailed { node, error } => {
-                let report = error.report(self.me.wall_text());
+                let report = error.report(self.me.now_rfc3339());
                 warn!(job = %job, peer = %node, error = %report.text, "source failed, will retry");
                 return sink.record_error(report);
             }
@@ -169,7 +169,7 @@ impl TasksState {
         let stands_at = sink.ended(self.me.wall_ms());
         let disposition = result.as_ref().err().map(FlowError::disposition);
         let failure = result.as_ref().err();
-        let report = failure.map(|error| error.sink_report(self.me.name(), self.me.wall_text()));
+        let report = failure.map(|error| error.sink_report(self.me.name(), self.me.now_rfc3339()));
         match (&report, disposition) {
             (None, _) => info!(job = %job, "sink task ended"),
             (Some(report), Some(Disposition::Superseded)) => info!(job = %job, reason = %report.text, "sink task lost the fence"),
@@ -229,7 +229,7 @@ impl TasksState {
 
     fn claim(&self, job: &JobName, claim: Claim) {
         let claim = Claim {
-            at: self.me.wall_text(),
+            at: self.me.now_rfc3339(),
             ..claim
         };
         self.jobs.write_in_background(job, BackgroundWrite::Claim(Box::new(claim)));

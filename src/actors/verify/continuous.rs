@@ -210,7 +210,7 @@ impl ContinuousVerifier {
                 Ok(rows) => self.update_report(|report| {
                     self.known.borrow().copy_into(report, self.peer.wall_ms());
                     report.changed.compared += rows;
-                    report.changed.compared_at = Some(self.peer.wall_text());
+                    report.changed.compared_at = Some(self.peer.now_rfc3339());
                     report.reason = None;
                 }),
                 // Most likely a table was altered. Reload the definitions, and leave these changes to the full comparison.
@@ -261,7 +261,7 @@ impl ContinuousVerifier {
         loop {
             let proof = tokio::select! {
                 never = self.repeat_passes(&mut state) => match never {},
-                proof = self.next_proof() => proof,
+                proof = self.next_full_report() => proof,
             };
             // A `peer verify` run that found no differences counts as a completed full comparison, and replaces any that was in
             // progress.
@@ -273,7 +273,7 @@ impl ContinuousVerifier {
 
     /// Waits for a `peer verify` run that proves the tables equal. The run must have found no differences, and must have started
     /// after the last difference that continuous verification found.
-    async fn next_proof(&self) -> VerifyReport {
+    async fn next_full_report(&self) -> VerifyReport {
         loop {
             sleep(POLL_INTERVAL).await;
             let offered = self
@@ -281,7 +281,7 @@ impl ContinuousVerifier {
                 .me()
                 .verify_feeds()
                 .get(&self.job)
-                .and_then(|feed| feed.take_proof());
+                .and_then(|feed| feed.take_full_report());
             if let Some((proof, started_at)) = offered
                 && self.differed_at.borrow().is_none_or(|at| at < started_at)
             {
@@ -388,7 +388,7 @@ impl ContinuousVerifier {
     /// Stores and publishes the result of `state.pass`.
     async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
-        let result = PassResult::new(&state.pass, self.peer.wall_text(), self.peer.wall_ms());
+        let result = PassResult::new(&state.pass, self.peer.now_rfc3339(), self.peer.wall_ms());
         info!(
             job = %self.job,
             rows = result.rows,

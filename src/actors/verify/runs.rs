@@ -36,7 +36,7 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::{session, tables};
-use crate::mysql::verify::comparison::{self, GetApplied, IsCopiedAgain, QuerySource, VerifyArgs};
+use crate::mysql::verify::comparison::{self, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::mysql::{credentials, preflight};
 use crate::wire::json::Json;
@@ -156,7 +156,7 @@ impl Verifications {
             },
             Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
             Err(error) => Response::Examined {
-                report: Json::new(Some(FlowError::from(error).report(peer.wall_text()))),
+                report: Json::new(Some(FlowError::from(error).report(peer.now_rfc3339()))),
             },
         })
     }
@@ -515,7 +515,7 @@ pub(super) async fn begin(
         tables: results.collect(),
         started_at: resumed
             .as_ref()
-            .map_or_else(|| peer.wall_text(), |before| before.started_at.clone()),
+            .map_or_else(|| peer.now_rfc3339(), |before| before.started_at.clone()),
         order,
         ..VerifyReport::default()
     };
@@ -561,13 +561,13 @@ async fn run(
         if !is_comparable(&peer, &job.name).await {
             break Err(NOT_HERE);
         }
-        report.send_modify(|report| report.seen_at = Some(peer.wall_text()));
+        report.send_modify(|report| report.seen_at = Some(peer.now_rfc3339()));
         let so_far = report.borrow().clone();
         store_report(&target, job, &so_far).await;
     };
     let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name).await;
     let last = VerifyReport {
-        seen_at: Some(peer.wall_text()),
+        seen_at: Some(peer.now_rfc3339()),
         has_lost_sink,
         is_done: ended.is_ok(),
         reason: ended.as_ref().err().map(FlowError::message),
@@ -576,7 +576,7 @@ async fn run(
     if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().get(job), started_at)
         && last.proves_equal()
     {
-        feed.offer_proof(last.clone(), started_at);
+        feed.offer_full_report(last.clone(), started_at);
     }
     let rows = last.rows();
     let differences = last.differences();
@@ -635,7 +635,7 @@ pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
 
 /// Returns a function that checks whether a table has been copied again since the comparison began. `before` is the copy state at
 /// that time.
-pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsCopiedAgain {
+pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsRecopied {
     let target = target.clone();
     let job = job.clone();
     let before = Arc::new(before);

@@ -32,7 +32,7 @@ use crate::commands::job::purge::Purge;
 use crate::commands::job::submit::Submit;
 use crate::commands::job_change::live_job;
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::commands::{Command, CommandAnswer, RequestContext};
+use crate::commands::{Command, CommandResponse, RequestContext};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -190,7 +190,7 @@ impl NomadCall {
             expect_version: expected.and(known),
             ..Submit::default()
         };
-        let CommandAnswer::Submit(submitted) = self.run(Command::Submit(submit)).await? else {
+        let CommandResponse::Submit(submitted) = self.run(Command::Submit(submit)).await? else {
             unreachable!("a command has its own answer")
         };
         let name = JobName(submitted.name);
@@ -277,7 +277,7 @@ impl NomadCall {
         Ok(true.into())
     }
 
-    async fn run(&self, command: Command) -> Result<CommandAnswer, CommandError> {
+    async fn run(&self, command: Command) -> Result<CommandResponse, CommandError> {
         self.served.run(self.context.clone(), self.slot.clone(), command).await
     }
 

@@ -21,7 +21,7 @@ use crate::commands::job::check;
 use crate::commands::job::holds::Stop;
 use crate::commands::job::submit::Submit;
 use crate::commands::text::{WIDTH_DEFAULT, duration_ms, plural, wrapped};
-use crate::commands::{AnswerText, Command, CommandAnswer};
+use crate::commands::{Command, CommandResponse, ResponseText};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::health::summary::JobPhase;
@@ -223,7 +223,7 @@ impl<'a> CopyRun<'a> {
             adopt,
             ..Submit::default()
         };
-        let CommandAnswer::Submit(mut submitted) = self.peer.run(Command::Submit(submit)).await.map_err(with_flags)? else {
+        let CommandResponse::Submit(mut submitted) = self.peer.run(Command::Submit(submit)).await.map_err(with_flags)? else {
             unreachable!("a command has its own answer")
         };
         if let Some(unreached) = submitted
@@ -260,7 +260,7 @@ impl<'a> CopyRun<'a> {
     ) -> Result<StatusView, CommandError> {
         let mut reported = None;
         poll(POLL, Duration::ZERO, async || {
-            let CommandAnswer::Status(mut status) = self.peer.run(Command::Status(Status { job: spec.name.clone() })).await?
+            let CommandResponse::Status(mut status) = self.peer.run(Command::Status(Status { job: spec.name.clone() })).await?
             else {
                 unreachable!("a command has its own answer")
             };
@@ -292,7 +292,7 @@ impl<'a> CopyRun<'a> {
         };
         let mut next = start.clone();
         poll(POLL, Duration::ZERO, async || {
-            let CommandAnswer::Verify(mut view) = self.peer.run(Command::Verify(next.clone())).await? else {
+            let CommandResponse::Verify(mut view) = self.peer.run(Command::Verify(next.clone())).await? else {
                 unreachable!("a command has its own answer")
             };
             schema.clone_into(&mut view.name);

@@ -10,7 +10,7 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -73,7 +73,7 @@ pub struct AuditView {
     pub silent: Vec<String>,
 }
 
-impl AnswerText for AuditView {
+impl ResponseText for AuditView {
     fn text(&self, _: u16) -> String {
         let mut text = String::new();
         for entry in &self.entries {

@@ -10,7 +10,7 @@ use crate::commands::arguments::peer_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -148,7 +148,7 @@ pub struct RevocationView {
     pub silent: Vec<String>,
 }
 
-impl AnswerText for RevocationView {
+impl ResponseText for RevocationView {
     fn text(&self, _: u16) -> String {
         let Self { name, seen_by, .. } = self;
         let state = if self.revoked { "is revoked" } else { "may join again" };

@@ -14,7 +14,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
@@ -138,7 +138,7 @@ impl PeerCommand for TokenCommand {
 
     async fn run(self, peer: &PeerHandle) -> Result<TokensView, CommandError> {
         let tokens = &peer.access().tokens;
-        let at = peer.wall_text();
+        let at = peer.now_rfc3339();
         let author = peer.author_name(peer.caller());
         let now = peer.wall_ms() / 1000;
         let (name, token) = match self.action {
@@ -274,7 +274,7 @@ impl TokensView {
     }
 }
 
-impl AnswerText for TokensView {
+impl ResponseText for TokensView {
     fn text(&self, width: u16) -> String {
         if let Some(token) = &self.token {
             return format!("{token}\n{}", self.change_message());

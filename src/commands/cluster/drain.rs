@@ -8,7 +8,7 @@ use crate::commands::arguments::peer_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
@@ -63,7 +63,7 @@ impl PeerCommand for UndrainPeer {
 
 async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Result<PeerChangeView, CommandError> {
     let named = named_peer(peer, name)?;
-    let changed = peer.drain().set_at(&named.id, is_draining).await.map_err(no_response)?;
+    let changed = peer.drain().set_on_peer(&named.id, is_draining).await.map_err(no_response)?;
     let action = if is_draining { "drain" } else { "undrain" };
     Ok(PeerChangeView::new(named.name, named.id, action, changed))
 }
@@ -103,7 +103,7 @@ impl PeerCommand for LeaveCluster {
             }
             None => (peer.name().to_owned(), peer.node().clone()),
         };
-        let changed = peer.drain().leave_at(&id, self.restart).await.map_err(no_response)?;
+        let changed = peer.drain().leave_on_peer(&id, self.restart).await.map_err(no_response)?;
         let action = if self.restart { "leave_for_restart" } else { "leave" };
         Ok(PeerChangeView::new(name, id, action, changed))
     }
@@ -163,7 +163,7 @@ impl PeerChangeView {
     }
 }
 
-impl AnswerText for PeerChangeView {
+impl ResponseText for PeerChangeView {
     fn text(&self, _: u16) -> String {
         let done = match (self.action.as_str(), self.changed) {
             ("drain", true) => "is draining: its tasks move to other peers",

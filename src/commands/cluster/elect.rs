@@ -14,7 +14,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue};
 use crate::core::ids::JobName;
@@ -122,7 +122,7 @@ impl PeerCommand for Elect {
     }
 }
 
-impl AnswerText for ElectionQueue {
+impl ResponseText for ElectionQueue {
     fn text(&self, width: u16) -> String {
         if self.candidates().is_empty() {
             return "no candidates\n".to_owned();

@@ -7,7 +7,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::telemetry::log::{self, LogError};
 
@@ -58,7 +58,7 @@ pub struct LogLevelView {
     filter: String,
 }
 
-impl AnswerText for LogLevelView {
+impl ResponseText for LogLevelView {
     fn text(&self, _: u16) -> String {
         format!("{} logs {}\n", self.peer, self.filter)
     }

@@ -20,7 +20,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
 use crate::commands::text::{table, write_names, write_wrapped};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::JobName;
@@ -111,7 +111,7 @@ impl SnapshotCommand {
 }
 
 impl PeerCommand for SnapshotCommand {
-    type Answer = SnapshotAnswer;
+    type Answer = SnapshotResponse;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/snapshot").variant("save").query(), RESTORE];
     /// A restore needs a long timeout, because each record takes a durable write of several milliseconds.
@@ -142,14 +142,14 @@ impl PeerCommand for SnapshotCommand {
         ))
     }
 
-    async fn run(self, peer: &PeerHandle) -> Result<SnapshotAnswer, CommandError> {
+    async fn run(self, peer: &PeerHandle) -> Result<SnapshotResponse, CommandError> {
         // Wait for the first sync, because a peer that has just joined does not yet know which jobs exist or were purged.
         let synced = peer.me().await_first_sync().await;
         synced.map_err(|_| CommandError::not_ready("this peer", "the peer is shutting down"))?;
         peer.access().exchange_with_all().await;
         match &self.action {
-            SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotAnswer::Restored),
-            _ => Ok(SnapshotAnswer::Saved {
+            SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotResponse::Restored),
+            _ => Ok(SnapshotResponse::Saved {
                 snapshot: block_in_place(|| take_snapshot(peer, self.has_passwords()).encode()),
             }),
         }
@@ -159,7 +159,7 @@ impl PeerCommand for SnapshotCommand {
 fn take_snapshot(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
     let origin = SnapshotOrigin {
         cluster_id: peer.me().cluster_id().clone(),
-        at: peer.wall_text(),
+        at: peer.now_rfc3339(),
         peers: peer.view().roster.iter().map(|member| member.id.clone()).collect(),
     };
     let records = peer.jobs().view().records().map(|record| (**record).clone()).collect();
@@ -304,12 +304,12 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum SnapshotAnswer {
+pub enum SnapshotResponse {
     Saved { snapshot: String },
     Restored(RestoreView),
 }
 
-impl AnswerText for SnapshotAnswer {
+impl ResponseText for SnapshotResponse {
     fn text(&self, width: u16) -> String {
         match self {
             Self::Saved { snapshot } => snapshot.clone(),

@@ -15,7 +15,7 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::{live_job, table_error};
 use crate::commands::text::{duration_ms, write_wrapped};
 use crate::commands::time_format::{clock_time, since, span};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::core::access::role::Role;
 use crate::core::alert::incident::Incident;
@@ -347,7 +347,7 @@ impl AlertsView {
     }
 }
 
-impl AnswerText for AlertsView {
+impl ResponseText for AlertsView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
         let mut put = |label: &str, words: &str| write_wrapped(&mut text, label, words, width);

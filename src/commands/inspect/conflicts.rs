@@ -18,7 +18,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{table, write_wrapped};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
 use crate::core::ids::JobName;
@@ -77,7 +77,7 @@ pub struct ConflictsView {
     pub list: ConflictList,
 }
 
-impl AnswerText for ConflictsView {
+impl ResponseText for ConflictsView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
         for conflict in &self.list.conflicts {

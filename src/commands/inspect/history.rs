@@ -18,7 +18,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::status::with_peer_names;
 use crate::commands::job_change::no_such_job;
 use crate::commands::text::{non_empty, or_unknown, table};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -140,7 +140,7 @@ impl ConcurrentView {
     }
 }
 
-impl AnswerText for JobHistoryView {
+impl ResponseText for JobHistoryView {
     /// The events, newest first, each with its changes on the same line.
     fn text(&self, width: u16) -> String {
         let header = ["VERSION", "AT", "BY", "WHAT", "CHANGED"];

@@ -10,7 +10,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::health::evaluation::{ComparisonState, JobHealth};
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
@@ -112,7 +112,7 @@ fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
     Some(error.brief().map(|text| format!("{} {text}", error.code)))
 }
 
-impl AnswerText for JobsView {
+impl ResponseText for JobsView {
     /// Renders one line per job, followed by the jobs' errors.
     fn text(&self, width: u16) -> String {
         if self.jobs.is_empty() {

@@ -11,7 +11,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::{UNKNOWN, non_empty, or_unknown, table};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::member::{Member, MemberState, TaskCounts};
 
@@ -135,7 +135,7 @@ impl MemberStatus {
     }
 }
 
-impl AnswerText for MembersView {
+impl ResponseText for MembersView {
     fn text(&self, width: u16) -> String {
         let rows = self.members.iter().map(row);
         let mut text = table(

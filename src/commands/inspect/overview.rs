@@ -20,7 +20,7 @@ use crate::commands::inspect::members::{MemberStatus, Members, MembersView};
 use crate::commands::inspect::series::{LagsView, SeriesView};
 use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
 use crate::commands::text::wrapped;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
@@ -59,7 +59,7 @@ pub struct Overview {
 }
 
 impl PeerCommand for Overview {
-    type Answer = OverviewAnswer;
+    type Answer = OverviewResponse;
 
     const ROUTES: &'static [Route] = &[
         Route::get("/v1/jobs/{job}/series"),
@@ -71,11 +71,11 @@ impl PeerCommand for Overview {
         Access::read(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
     }
 
-    async fn run(self, peer: &PeerHandle) -> Result<OverviewAnswer, CommandError> {
+    async fn run(self, peer: &PeerHandle) -> Result<OverviewResponse, CommandError> {
         Ok(match &self.series {
-            Some(job) => OverviewAnswer::Series(SeriesView::new(peer, job)?),
-            None if self.lags => OverviewAnswer::Lags(LagsView::new(peer)),
-            None => OverviewAnswer::Now(OverviewView::new(peer).await?),
+            Some(job) => OverviewResponse::Series(SeriesView::new(peer, job)?),
+            None if self.lags => OverviewResponse::Lags(LagsView::new(peer)),
+            None => OverviewResponse::Now(OverviewView::new(peer).await?),
         })
     }
 }
@@ -83,7 +83,7 @@ impl PeerCommand for Overview {
 /// Answer of `status` without a job. It serializes as the inner view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum OverviewAnswer {
+pub enum OverviewResponse {
     /// Without a flag.
     Now(OverviewView),
     /// With `--lags`.
@@ -92,7 +92,7 @@ pub enum OverviewAnswer {
     Series(SeriesView),
 }
 
-impl AnswerText for OverviewAnswer {
+impl ResponseText for OverviewResponse {
     fn text(&self, width: u16) -> String {
         match self {
             Self::Now(view) => view.text(width),
@@ -287,7 +287,7 @@ impl From<StatusView> for JobDetail {
     }
 }
 
-impl AnswerText for OverviewView {
+impl ResponseText for OverviewView {
     fn text(&self, width: u16) -> String {
         let all = self.jobs.len();
         let unhealthy = self.jobs.iter().filter(|job| job.needs_operator()).count();

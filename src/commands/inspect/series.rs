@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::AnswerText;
+use crate::commands::ResponseText;
 use crate::commands::error::CommandError;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{count, duration_ms, or_unknown, table};
@@ -44,7 +44,7 @@ impl SeriesView {
     }
 }
 
-impl AnswerText for SeriesView {
+impl ResponseText for SeriesView {
     fn text(&self, width: u16) -> String {
         let by_line = |values| peaks(values, MINUTES_PER_LINE * STEPS_PER_MINUTE).into_iter().rev();
         let lines = by_line(&self.lag_ms).zip(by_line(&self.rows_per_s)).enumerate();
@@ -76,7 +76,7 @@ impl LagsView {
     }
 }
 
-impl AnswerText for LagsView {
+impl ResponseText for LagsView {
     fn text(&self, width: u16) -> String {
         let rows = self.lag_ms.iter().map(|(job, lags)| {
             let peak = |minutes| lag_text(peaks(lags, minutes).pop().flatten());

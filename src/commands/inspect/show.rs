@@ -10,7 +10,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::job_file::JobFile;
@@ -54,7 +54,7 @@ pub struct JobFileView {
     pub text: String,
 }
 
-impl AnswerText for JobFileView {
+impl ResponseText for JobFileView {
     fn text(&self, _: u16) -> String {
         let version = self.version;
         let text = &self.text;

@@ -24,7 +24,7 @@ use crate::commands::text::non_empty;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
-use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
+use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
@@ -193,7 +193,7 @@ impl StatusView {
         (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
         view.binlog = report.binlog;
         if let Some(Cutover { phase, target, .. }) = Cutover::current(record) {
-            view.source_breach = SourceBreach::of(record).map(|breach| breach.text);
+            view.source_breach = SourceViolation::of(record).map(|breach| breach.text);
             view.switch = Some(phase);
             view.switched_to = (phase >= CutoverPhase::Committed).then(|| format!("{}:{}", target.0, target.1));
         }
@@ -236,7 +236,7 @@ impl StatusView {
         view.totals.conflicts = report.sink.as_ref().map(|sink| sink.totals.conflicts);
         view.totals.owner_changes = record.claim.as_ref().map(|claim| claim.moves);
         // This peer's reason for not starting the job is irrelevant once another peer runs it.
-        let reason = reason.filter(|_| !view.state.has_started() || seen.is_owned_here());
+        let reason = reason.filter(|_| !view.state.has_started() || seen.is_owned_locally());
         let reason = reason.or_else(|| report.retries.first().map(RetryReport::text));
         view.reason = match awaits {
             Some(name) => Some(redactable!("waiting for {name} to come back (restart announced)")),

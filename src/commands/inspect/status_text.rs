@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::commands::AnswerText;
+use crate::commands::ResponseText;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::inspect::status::{CopyView, PositionView, StatusView, TotalsView};
 use crate::commands::placement::{PlacementSummaryView, placement_text};
@@ -18,7 +18,7 @@ use crate::core::printable::shortened;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
-impl AnswerText for StatusView {
+impl ResponseText for StatusView {
     fn text(&self, width: u16) -> String {
         render_status(self, width)
     }

@@ -17,7 +17,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{count, table, write_wrapped};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
@@ -238,7 +238,7 @@ impl VerifyView {
     }
 }
 
-impl AnswerText for VerifyView {
+impl ResponseText for VerifyView {
     fn text(&self, width: u16) -> String {
         let mut text = format!("{}\n", self.progress());
         let Some(report) = &self.report else { return text };

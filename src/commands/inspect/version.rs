@@ -8,7 +8,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::or_unknown;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 
 /// Show the version of this program
@@ -55,7 +55,7 @@ impl VersionView {
     }
 }
 
-impl AnswerText for VersionView {
+impl ResponseText for VersionView {
     fn text(&self, _: u16) -> String {
         match &self.name {
             Some(name) => format!(

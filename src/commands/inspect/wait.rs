@@ -17,7 +17,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::status::{Status, StatusView};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
@@ -133,7 +133,7 @@ impl WaitView {
     }
 }
 
-impl AnswerText for WaitView {
+impl ResponseText for WaitView {
     fn text(&self, _: u16) -> String {
         if self.reached {
             format!("The target of {} has these transactions.\n", self.name)

@@ -18,7 +18,7 @@ use crate::commands::job::plan::update_recheck;
 use crate::commands::job::submit::json_of;
 use crate::commands::job_change::live_job;
 use crate::commands::text::wrapped;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::check::cluster::needs_login;
 use crate::core::check::finding::Severity;
@@ -128,7 +128,7 @@ impl CheckView {
     }
 }
 
-impl AnswerText for CheckView {
+impl ResponseText for CheckView {
     /// Failures first, then warnings, then the number of passed checks.
     fn text(&self, width: u16) -> String {
         let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);

@@ -12,7 +12,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
 use crate::core::ids::JobName;
@@ -160,7 +160,7 @@ impl GrantsView {
     }
 }
 
-impl AnswerText for GrantsView {
+impl ResponseText for GrantsView {
     /// Renders the statements for both databases, each preceded by its purpose. Optional statements are commented out.
     fn text(&self, _: u16) -> String {
         let mut text = String::new();

@@ -20,7 +20,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::status::Status;
 use crate::commands::job_change::table_error;
 use crate::commands::text::table;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets;
 use crate::core::access::role::Role;
@@ -404,7 +404,7 @@ impl GroupsView {
     }
 }
 
-impl AnswerText for GroupsView {
+impl ResponseText for GroupsView {
     fn text(&self, width: u16) -> String {
         let row = |group: &GroupView| {
             let members = group.members.iter().map(|(name, address)| format!("{name}={address}"));

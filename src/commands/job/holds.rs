@@ -77,7 +77,7 @@ impl PeerCommand for Resume {
             return Err(table_error(&self.job, OperationError::HoldsChanged.into()));
         }
         let target = adopt_mirrored(peer, &record).await?;
-        let change = if_holds(self.expect_holds, JobTableChange::Release);
+        let change = require_holds(self.expect_holds, JobTableChange::Release);
         let resumed = change_job(peer, &self.job, change, "resume", Some(Desired::Run)).await?;
         Ok(ChangeView { target, ..resumed })
     }
@@ -157,14 +157,14 @@ impl PeerCommand for Restart {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let change = if_holds(self.expect_holds, JobTableChange::Restart);
+        let change = require_holds(self.expect_holds, JobTableChange::Restart);
         change_job(peer, &self.job, change, "restart", None).await
     }
 }
 
 /// Makes a change apply only if the job's holds are still those that the HTTP client last saw. Otherwise the change could remove
 /// a hold that the user has never seen, such as another operator's stop, or a pause that awaits approval of a `DROP`.
-fn if_holds(expected: Option<String>, change: JobTableChange) -> JobTableChange {
+fn require_holds(expected: Option<String>, change: JobTableChange) -> JobTableChange {
     match expected {
         Some(seen) => JobTableChange::IfHolds(seen, Box::new(change)),
         None => change,

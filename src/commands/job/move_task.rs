@@ -19,7 +19,7 @@ use crate::commands::http_request::Route;
 use crate::commands::job::submit::next_version;
 use crate::commands::job_change::live_job;
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -188,7 +188,7 @@ fn runner(record: &JobRecord, task: Task) -> Option<&NodeId> {
     claim.peer_of(task)
 }
 
-impl AnswerText for MoveView {
+impl ResponseText for MoveView {
     fn text(&self, _: u16) -> String {
         format!("The {} task of {} runs on {}.\n", self.task.as_str(), self.name, self.peer)
     }

@@ -23,7 +23,7 @@ use crate::commands::job::resync::check_shared_resyncs;
 use crate::commands::job::submit::json_of;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::check::finding::{Finding, Severity, faults};
 use crate::core::check::overlap::JobTableInfo;
@@ -209,7 +209,7 @@ fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: 
     let seen = old.map(|record| view.summary(record));
     let standing = seen.as_ref().map_or(UpdateBase::Fresh, update_base);
     let json = json_of(spec);
-    let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
+    let found = old.map_or_else(Vec::new, |old| update_differences(old, &json, standing));
     let faults = refusals(&spec.name.0, &found);
     let claim = seen.as_ref().and_then(|seen| seen.claim);
     let owner = claim.map(|claim| &claim.owner);
@@ -326,16 +326,16 @@ pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, Comm
 /// The checks to run before `old` is updated to `new`.
 pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Recheck {
     let standing = update_base(&view.summary(old));
-    recheck(&update_of(old, new, standing), standing)
+    recheck(&update_differences(old, new, standing), standing)
 }
 
 /// The faults that prevent updating `old` to `new`, as far as this peer knows; empty if there are none.
 pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
     let standing = update_base(&view.summary(old));
-    refusals(&old.name.0, &update_of(old, new, standing))
+    refusals(&old.name.0, &update_differences(old, new, standing))
 }
 
-fn update_of(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
+fn update_differences(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let entry = old.newest_spec().map(|(_, entry)| entry);
     let new = with_resyncs(new.clone(), old);
     entry.map_or_else(Vec::new, |entry| differences(&entry.spec, &new, standing))
@@ -349,7 +349,7 @@ pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<
     serde_json::from_value(entry.spec.clone()).ok()
 }
 
-impl AnswerText for PlanView {
+impl ResponseText for PlanView {
     fn text(&self, width: u16) -> String {
         let mut text = String::new();
         write_field(&mut text, "plan", &format!("{}, as seen by {}", self.name, self.as_seen_by));

@@ -26,7 +26,7 @@ use crate::commands::job::plan::{check_update, spec_with_progress, update_faults
 use crate::commands::job::resync::check_shared_resyncs;
 use crate::commands::job_change::{live_job, refuse_during_switch, table_error};
 use crate::commands::target::target_error;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::check::finding::Severity;
 use crate::core::check::report::{CheckLine, Side};
@@ -135,7 +135,7 @@ impl PeerCommand for Submit {
             expect_version: self.expect_version,
         };
         let changed = peer.jobs().change(&spec.name, change).await;
-        let (mut record, is_changed) = changed.map_err(|error| exists_or(&spec, old.as_deref(), error))?;
+        let (mut record, is_changed) = changed.map_err(|error| submit_error(&spec, old.as_deref(), error))?;
         let result = match (is_changed, &old) {
             (false, _) => SubmitResult::Unchanged,
             (true, None) => SubmitResult::Accepted,
@@ -228,7 +228,7 @@ async fn adopt(
     Ok(adopted.map(|ended| ended.before.epoch.0))
 }
 
-fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> CommandError {
+fn submit_error(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> CommandError {
     let (JobTableError::Refused(OperationError::Exists { found }), Some(old)) = (&error, old) else {
         return table_error(&spec.name, error);
     };
@@ -303,7 +303,7 @@ impl SubmitView {
     }
 }
 
-impl AnswerText for SubmitView {
+impl ResponseText for SubmitView {
     fn text(&self, width: u16) -> String {
         let done = match self.result {
             SubmitResult::Accepted => "accepted",

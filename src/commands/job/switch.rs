@@ -18,7 +18,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch};
 use crate::commands::target::readable_spec;
-use crate::commands::{AnswerText, CHECKED_ANSWER_TIMEOUT, PeerCommand};
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::cutover::failback::failback;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, switch_refused};
@@ -373,7 +373,7 @@ impl SwitchView {
     }
 }
 
-impl AnswerText for SwitchView {
+impl ResponseText for SwitchView {
     fn text(&self, _: u16) -> String {
         let more = self
             .is_running()

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn undo_lifts_only_known_revocations() {
+    fn undo_keeps_unseen_revocations() {
         let mut undone = revoked("a");
         undone.undo("bj-1");
         assert!(merged(&undone, &revoked("a")).names().is_empty());

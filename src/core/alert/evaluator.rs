@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn sawtooth_becomes_one_incident() {
+    fn oscillating_value_is_one_incident() {
         let steps = (0..3_600).step_by(10).map(|at| (at, Some(Level(at % 200))));
         assert_eq!(
             changes(Some(100), vec![], &steps.collect::<Vec<_>>()),

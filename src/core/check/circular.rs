@@ -207,7 +207,7 @@ impl<'a> Search<'a> {
                 let Some(chosen) = choose_one(&other.spec.tables, &other.spec.selection, &arrived.table) else {
                     continue;
                 };
-                let rows = RowSubset::from_chosen(&chosen);
+                let rows = RowSubset::from_selected(&chosen);
                 let travels = arrived.rows.overlaps(&rows);
                 let place = address(other.spec.sink.endpoint());
                 let is_home = self.home.contains(&place) && (fold_case(&chosen.to) == fold_case(&table.source)) == is_same_table;

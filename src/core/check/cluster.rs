@@ -25,7 +25,7 @@ pub fn needs_login(id: ErrorCode) -> Option<Side> {
 
 /// One peer's report on whether it can reach a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReachAnswer {
+pub struct ProbeResult {
     pub peer: NodeId,
     pub name: String,
     /// Why the peer cannot reach the database; `None` if it can.
@@ -36,17 +36,17 @@ pub struct ReachAnswer {
 
 /// Chooses the peer that inspects a database. The first choice is the highest-ranked eligible peer that can reach it, then any
 /// peer that can reach it. The last resort is a peer that the server refused, which can at least report the reason.
-pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
+pub fn inspector(ranking: &Ranking, answers: &[ProbeResult]) -> Option<NodeId> {
     let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let ranked = ranking.eligible.iter().map(|(peer, _)| peer).find(|peer| reaches(peer));
-    let first = |is_fit: fn(&ReachAnswer) -> bool| answers.iter().find(|one| is_fit(one)).map(|one| &one.peer);
+    let first = |is_fit: fn(&ProbeResult) -> bool| answers.iter().find(|one| is_fit(one)).map(|one| &one.peer);
     ranked
         .or_else(|| first(|one| one.fault.is_none()))
         .or_else(|| first(|one| one.is_refused))
         .cloned()
 }
 
-pub fn check_reachable(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
+pub fn check_reachable(task: Task, address: &str, answers: &[ProbeResult]) -> Finding {
     let (id, side) = match task {
         Task::Source => (ErrorCode::SourceReachability, "source"),
         Task::Sink => (ErrorCode::TargetReachability, "target"),
@@ -81,7 +81,7 @@ pub fn check_reachable(task: Task, address: &str, answers: &[ReachAnswer]) -> Fi
 }
 
 /// Checks that some peer is both eligible to run a task and able to reach its database.
-pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
+pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -> Finding {
     let id = match task {
         Task::Source => ErrorCode::SourcePlacement,
         Task::Sink => ErrorCode::SinkPlacement,
@@ -172,8 +172,8 @@ mod tests {
     use crate::core::placement::ranking::rank;
     use crate::core::placement::ranking::tests::{member, spec};
 
-    fn answers(names: &[(&str, bool)]) -> Vec<ReachAnswer> {
-        let one = |(name, is_open): &(&str, bool)| ReachAnswer {
+    fn answers(names: &[(&str, bool)]) -> Vec<ProbeResult> {
+        let one = |(name, is_open): &(&str, bool)| ProbeResult {
             peer: NodeId(format!("id-{name}")),
             name: (*name).into(),
             fault: (!is_open).then(|| "refused".into()),

@@ -40,7 +40,7 @@ impl JobTableInfo {
         Self {
             source: chosen.name.clone(),
             target: chosen.to.clone(),
-            rows: RowSubset::from_chosen(chosen),
+            rows: RowSubset::from_selected(chosen),
             key,
             is_merged: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         }
@@ -138,7 +138,7 @@ fn writers_into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
             job: other.name.0.clone(),
             source: rule.which.to_string(),
             target: target.to_string(),
-            rows: RowSubset::from_chosen(&chosen),
+            rows: RowSubset::from_selected(&chosen),
             certainty,
             is_merged: rule.merge,
         }));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::tests::{InRust, TABLE, at, copy_state, delete, insert, key, read, row, update};
+use super::tests::{LocalOrder, TABLE, at, copy_state, delete, insert, key, read, row, update};
 use super::*;
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::KeyState;
@@ -120,7 +120,7 @@ impl Model {
         };
         for change in changes {
             let change = if self.is_minimal { minimal(change) } else { change };
-            match self.copy.route(vec![change], &InRust) {
+            match self.copy.route(vec![change], &LocalOrder) {
                 Ok(kept) => kept.iter().for_each(|kept| self.apply(kept)),
                 Err(RouteError::Moved { .. }) => self.is_stopped = true,
                 Err(error) => panic!("{error}"),
@@ -144,7 +144,7 @@ impl Model {
         let behind = now.keys().filter(|id| {
             cursor
                 .as_ref()
-                .is_none_or(|c| !InRust.is_at_most(self.table().schema(), &key(**id), c))
+                .is_none_or(|c| !LocalOrder.is_at_most(self.table().schema(), &key(**id), c))
         });
         let high = behind.copied().nth(width - 1).map(key);
         self.copy.open(TABLE, high);
@@ -157,7 +157,7 @@ impl Model {
         }
         let view = self.opened + view % (self.log.len() + 1 - self.opened);
         let mark = view + mark % (self.log.len() + 1 - view);
-        let is_in = |id: &i32| self.table().key_state(&key(*id), &InRust) == KeyState::Open;
+        let is_in = |id: &i32| self.table().key_state(&key(*id), &LocalOrder) == KeyState::Open;
         let rows = self.states[view]
             .iter()
             .filter(|(id, _)| is_in(id))
@@ -207,7 +207,7 @@ impl Model {
     }
 
     fn check(&self) {
-        let is_copied = |id: &i32| self.table().key_state(&key(*id), &InRust) == KeyState::Copied;
+        let is_copied = |id: &i32| self.table().key_state(&key(*id), &LocalOrder) == KeyState::Copied;
         let source: Rows = self.states[self.passed]
             .iter()
             .filter(|(id, _)| is_copied(id))

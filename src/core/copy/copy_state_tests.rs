@@ -12,9 +12,9 @@ use crate::core::stream::position::is_at_or_after;
 
 pub(crate) const TABLE: SchemaId = SchemaId(0);
 
-pub(crate) struct InRust;
+pub(crate) struct LocalOrder;
 
-impl BoundaryOrder for InRust {
+impl BoundaryOrder for LocalOrder {
     fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool {
         compare(table, key, boundary).is_le()
     }
@@ -101,7 +101,7 @@ fn three_ranges() -> CopyState {
 /// rows for the two keys.
 fn move_key(old: i32, new: i32) -> (Vec<Change>, Vec<Row>) {
     let mut state = three_ranges();
-    let emitted = state.route(vec![update((old, 1), (new, 2))], &InRust).expect("rows fit");
+    let emitted = state.route(vec![update((old, 1), (new, 2))], &LocalOrder).expect("rows fit");
     let seen = if old > 10 && old <= 20 {
         vec![row(old, 1)]
     } else {
@@ -160,7 +160,9 @@ fn key_moved_from_unread_to_unread_is_dropped() {
 fn reinserted_row_appears_once() {
     for seen in [vec![row(12, 1)], vec![], vec![row(12, 2)]] {
         let mut state = three_ranges();
-        let emitted = state.route(vec![delete(12, 1), insert(12, 2)], &InRust).expect("rows fit");
+        let emitted = state
+            .route(vec![delete(12, 1), insert(12, 2)], &LocalOrder)
+            .expect("rows fit");
         assert!(emitted.is_empty());
         state.put_rows(TABLE, read(seen, 5));
         assert_eq!(only_chunk(state.close(&at(5)).expect("rows fit")).rows, [row(12, 2)]);
@@ -174,7 +176,7 @@ fn chunk_stays_open_until_high_mark() {
     assert!(state.close(&at(4)).expect("rows fit").is_empty());
     assert_eq!(only_chunk(state.close(&at(5)).expect("rows fit")).high, Some(key(20)));
     assert_eq!(
-        state.table(TABLE).map(|table| table.key_state(&key(20), &InRust)),
+        state.table(TABLE).map(|table| table.key_state(&key(20), &LocalOrder)),
         Some(KeyState::Copied)
     );
 }
@@ -187,7 +189,7 @@ fn discarded_chunk_is_reread_from_same_cursor() {
     assert!(state.close(&at(9)).expect("rows fit").is_empty(), "its rows came too late");
     let table = state.table(TABLE).expect("in the copy");
     assert_eq!(
-        (table.cursor(), table.key_state(&key(12), &InRust)),
+        (table.cursor(), table.key_state(&key(12), &LocalOrder)),
         (Some(&key(10)), KeyState::Unread)
     );
 }
@@ -237,7 +239,7 @@ fn file_numbers_compare_as_numbers() {
 fn keyless_table_changed_during_read_is_stale() {
     let mut state = copy_state(false, None);
     state.open(TABLE, None);
-    assert!(state.route(vec![insert(1, 1)], &InRust).expect("rows fit").is_empty());
+    assert!(state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit").is_empty());
     state.commit(&at(3));
     state.put_rows(TABLE, read(vec![row(1, 1)], 5));
     assert_eq!(state.close(&at(5)).expect("rows fit"), []);
@@ -248,9 +250,9 @@ fn keyless_table_changed_during_read_is_stale() {
 fn locked_keyless_read_skips_included_changes() {
     let mut state = copy_state(false, None);
     state.open(TABLE, None);
-    state.route(vec![insert(1, 1)], &InRust).expect("rows fit");
+    state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit");
     state.commit(&at(3));
-    state.route(vec![insert(1, 1)], &InRust).expect("rows fit");
+    state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit");
     state.commit(&at(6));
     state.put_rows(
         TABLE,
@@ -273,7 +275,7 @@ fn delete_of_unseen_keyless_row_makes_chunk_stale() {
         for is_locked in [false, true] {
             let mut state = copy_state(false, None);
             state.open(TABLE, None);
-            state.route(vec![change.clone()], &InRust).expect("rows fit");
+            state.route(vec![change.clone()], &LocalOrder).expect("rows fit");
             state.commit(&at(6));
             state.put_rows(
                 TABLE,
@@ -303,7 +305,7 @@ fn buffered_row_does_not_retain_its_event() {
             after: slice(1),
         },
     ];
-    let emitted = state.route(changes, &InRust).expect("rows fit");
+    let emitted = state.route(changes, &LocalOrder).expect("rows fit");
     assert_eq!(emitted, [insert(5, 1)]);
     assert!(event.is_unique(), "a folded or emitted row still holds the event");
 }
@@ -313,9 +315,9 @@ fn partial_and_full_images_share_one_key() {
     let mut state = three_ranges();
     let is_single = |state: &CopyState| state.table(TABLE).map(CopyTable::holds_one_row);
     state.put_rows(TABLE, read(vec![row(12, 1)], 5));
-    state.route(vec![update((12, 1), (12, 2))], &InRust).expect("rows fit");
+    state.route(vec![update((12, 1), (12, 2))], &LocalOrder).expect("rows fit");
     assert_eq!(is_single(&state), Some(true), "the image takes the place of the row");
-    state.route(vec![insert(13, 1)], &InRust).expect("rows fit");
+    state.route(vec![insert(13, 1)], &LocalOrder).expect("rows fit");
     assert_eq!(is_single(&state), Some(false));
 }
 
@@ -350,7 +352,7 @@ fn child_copy_waits_for_parent() {
     let mut copy = parent_and_child(Some(Some(5)), Some(None));
     assert!(copy.is_held(CHILD) && !copy.is_held(TABLE));
     let kept = copy
-        .route(vec![cascade(delete(4, 1)), cascade(delete(6, 1))], &InRust)
+        .route(vec![cascade(delete(4, 1)), cascade(delete(6, 1))], &LocalOrder)
         .unwrap();
     assert_eq!(kept, [cascade(delete(4, 1))]);
     assert!(!parent_and_child(None, Some(None)).is_held(CHILD));
@@ -362,7 +364,7 @@ fn cascade_invalidates_open_child_chunk() {
     copy.open(CHILD, Some(key(9)));
     copy.put_rows(CHILD, read(vec![row(6, 1)], 1));
     assert_eq!(copy.discard_unusable(), []);
-    let kept = copy.route(vec![cascade(delete(1, 1))], &InRust).unwrap();
+    let kept = copy.route(vec![cascade(delete(1, 1))], &LocalOrder).unwrap();
     assert_eq!(
         kept,
         [cascade(delete(1, 1))],
@@ -377,12 +379,12 @@ fn cascade_invalidates_open_child_chunk() {
 fn cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
     for change in [delete(6, 1), update((4, 1), (8, 1))] {
         let mut copy = parent_and_child(Some(Some(5)), Some(Some(5)));
-        copy.route(vec![cascade(change)], &InRust).unwrap();
+        copy.route(vec![cascade(change)], &LocalOrder).unwrap();
         assert_eq!(copy.take_restarted(), [CHILD]);
         assert!(!copy.table(CHILD).unwrap().has_begun());
     }
     let mut copy = parent_and_child(Some(Some(5)), Some(None));
-    let kept = copy.route(vec![cascade(delete(3, 1))], &InRust).unwrap();
+    let kept = copy.route(vec![cascade(delete(3, 1))], &LocalOrder).unwrap();
     assert_eq!(kept, [cascade(delete(3, 1))]);
 }
 

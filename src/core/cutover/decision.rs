@@ -53,7 +53,7 @@ pub(crate) enum OtherCutover {
 
 impl DecisionRow {
     /// Classifies this row's cut-over as a rival of another cut-over, given the server's current write access.
-    pub(crate) fn as_rival(self, is_same_job: bool, access: WriteAccess) -> Option<OtherCutover> {
+    pub(crate) fn as_competitor(self, is_same_job: bool, access: WriteAccess) -> Option<OtherCutover> {
         match self.is_committed == Some(true) {
             true if is_same_job => Some(OtherCutover::Switched),
             _ if self.before.is_none() || self.is_settled => None,
@@ -272,7 +272,7 @@ mod tests {
         let source = CutoverServer {
             access,
             row: DecisionRow::default(),
-            rival: held().as_rival(true, access),
+            rival: held().as_competitor(true, access),
         };
         assert_eq!(
             source.block_writes(&terms()),

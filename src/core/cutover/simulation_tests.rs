@@ -38,7 +38,7 @@ impl Server {
         CutoverServer {
             access: self.access,
             row: row(switch),
-            rival: row(1 - switch).as_rival(true, self.access),
+            rival: row(1 - switch).as_competitor(true, self.access),
         }
     }
 
@@ -264,11 +264,11 @@ impl World {
         let running = self.drivers[at]
             .take()
             .filter(|(_, step)| *step != CutoverStep::End && !self.fault(25));
-        let taken_over = || {
+        let failover_error = || {
             self.published(switch)
                 .map(|state| (state.clone(), CutoverStep::of(state.phase)))
         };
-        if let Some((mut state, step)) = running.or_else(taken_over) {
+        if let Some((mut state, step)) = running.or_else(failover_error) {
             let next = match self.perform(switch, &mut state, &step) {
                 Some(outcome) => step.next(outcome, &self.options),
                 None => step,

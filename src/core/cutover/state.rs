@@ -128,7 +128,7 @@ impl Cutover {
     /// Returns the latest cut-over that each peer started, across all incarnations.
     pub(crate) fn all(record: &JobRecord) -> impl Iterator<Item = Self> {
         let keys = record.extra.keys().filter_map(|field| field.strip_prefix(Self::FIELD));
-        keys.filter_map(|key| Self::of_key(record, key))
+        keys.filter_map(|key| Self::for_key(record, key))
     }
 
     /// Returns the cut-over that determines the job's state. A committed cut-over is preferred, then a running one, then the most
@@ -230,13 +230,13 @@ impl Register for CutoverProceed {
 
 /// Evidence that the old source of a switched job still accepts writes, although the cut-over closed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SourceBreach {
+pub(crate) struct SourceViolation {
     /// True if a write was detected; false if the server was only found to be writable.
     pub is_write: bool,
     pub text: String,
 }
 
-impl Register for SourceBreach {
+impl Register for SourceViolation {
     const FIELD: &'static str = "source_breach";
 
     fn version(&self) -> u64 {

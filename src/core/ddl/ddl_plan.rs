@@ -91,7 +91,7 @@ fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&Ta
         DdlStatement::DropTable(tables) => drop_known(tables).collect(),
         DdlStatement::RenameTable(pairs) => rename(&pairs, role, at.is_parent),
         DdlStatement::DropDatabase(schema) => match (at.tables_in)(&schema) {
-            Some(tables) => drop_known(tables).chain([note_collation(schema, None)]).collect(),
+            Some(tables) => drop_known(tables).chain([collation_step(schema, None)]).collect(),
             None => Vec::new(),
         },
         DdlStatement::CreateDatabase {
@@ -125,18 +125,18 @@ fn create_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
     (at.tables_in)(&schema)?;
     let of_server = || interpreter::collation_name(at.session.collations?[2]);
     let collation = interpreter::database_collation(at.text, at.session).ok();
-    Some(note_collation(schema, collation.and_then(|named| named.or_else(of_server))))
+    Some(collation_step(schema, collation.and_then(|named| named.or_else(of_server))))
 }
 
 fn alter_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
     let has_tables = !(at.tables_in)(&schema)?.is_empty();
     Some(match interpreter::database_collation(at.text, at.session).transpose()? {
         Ok(collation) if has_tables => DdlStep::AlterSchema { schema, collation },
-        collation => note_collation(schema, collation.ok()),
+        collation => collation_step(schema, collation.ok()),
     })
 }
 
-fn note_collation(schema: String, collation: Option<String>) -> DdlStep {
+fn collation_step(schema: String, collation: Option<String>) -> DdlStep {
     DdlStep::Catalog(CatalogChange::Collation { schema, collation })
 }
 

@@ -289,7 +289,7 @@ mod tests {
 
     const COLUMNS: &str = "id INT PRIMARY KEY, a INT, b VARCHAR(20) CHARSET latin1, c VARCHAR(20), UNIQUE KEY (c)";
 
-    fn doubt_after(clauses: &str, prepare: impl FnOnce(&mut GhostTable)) -> Option<String> {
+    fn mismatch_after(clauses: &str, prepare: impl FnOnce(&mut GhostTable)) -> Option<String> {
         let name = TableName::new("shop", "t");
         let session = DdlSession::default();
         let collation = "utf8mb4_0900_ai_ci";
@@ -318,7 +318,7 @@ mod tests {
             "MODIFY b VARCHAR(20) CHARSET utf8mb4",
             "ADD UNIQUE KEY (a, id)",
         ] {
-            assert_eq!(doubt_after(clauses, |_| {}), None, "{clauses}");
+            assert_eq!(mismatch_after(clauses, |_| {}), None, "{clauses}");
         }
     }
 
@@ -335,14 +335,14 @@ mod tests {
             "ADD d DATETIME DEFAULT CURRENT_TIMESTAMP",
             "MODIFY id INT NOT NULL AUTO_INCREMENT",
         ] {
-            assert!(doubt_after(clauses, |_| {}).is_some(), "{clauses}");
+            assert!(mismatch_after(clauses, |_| {}).is_some(), "{clauses}");
         }
     }
 
     #[test]
     fn diverged_ghost_table_needs_copy() {
-        assert!(doubt_after("ADD d INT", |ghost| ghost.tool = None).is_some());
-        assert!(doubt_after("ADD d INT", |ghost| ghost.is_outdated = true).is_some());
-        assert!(doubt_after("DROP a, ADD a INT", |ghost| ghost.touched_columns.push("A".into())).is_some());
+        assert!(mismatch_after("ADD d INT", |ghost| ghost.tool = None).is_some());
+        assert!(mismatch_after("ADD d INT", |ghost| ghost.is_outdated = true).is_some());
+        assert!(mismatch_after("DROP a, ADD a INT", |ghost| ghost.touched_columns.push("A".into())).is_some());
     }
 }

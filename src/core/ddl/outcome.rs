@@ -56,7 +56,7 @@ impl Entry {
 
     /// Restarts the copy. If a fully copied table would have to be emptied, a staging table is used instead, so that readers
     /// never see it incomplete.
-    fn copy_again(&mut self, old_rows: OldRows) {
+    fn schedule_recopy(&mut self, old_rows: OldRows) {
         self.table.state.is_staged |= old_rows.needs_clearing() && self.is_complete();
         self.table.state.is_replayed &= !old_rows.needs_clearing();
         let old = self
@@ -173,9 +173,9 @@ impl DdlOutcome {
     }
 
     /// Starts the copy of a known table from its beginning.
-    pub fn copy_again(&mut self, name: &TableName, old_rows: OldRows) {
+    pub fn schedule_recopy(&mut self, name: &TableName, old_rows: OldRows) {
         if let Some(entry) = self.entry_mut(name) {
-            entry.copy_again(old_rows);
+            entry.schedule_recopy(old_rows);
         }
     }
 
@@ -192,7 +192,7 @@ impl DdlOutcome {
         if state.is_none() {
             entry.copy = Some(CopyRow::started(name.clone(), None));
         }
-        entry.copy_again(old_rows);
+        entry.schedule_recopy(old_rows);
         if let Some(row) = &mut entry.copy {
             (row.since, row.rows_estimate) = (by.since.clone(), by.rows_estimate);
         }
@@ -271,7 +271,7 @@ impl DdlOutcome {
     }
 
     /// Marks the ghost tables of `original` as outdated, because they lack a change that was made to it.
-    pub fn outdate_ghosts(&mut self, original: &TableName) {
+    pub fn invalidate_ghosts(&mut self, original: &TableName) {
         for ghost in self.catalog.ghosts_mut() {
             ghost.is_outdated |= ghost.original == *original;
         }
@@ -331,7 +331,7 @@ impl DdlOutcome {
 
     /// Returns the changes to `progress`, which must be the same value that was passed to `begin`.
     pub fn finish(mut self, progress: &Progress) -> ProgressEdit {
-        self.copy_children_again(progress);
+        self.recopy_children(progress);
         let mut edit = ProgressEdit::new(progress);
         for Entry { table, copy, indexes } in self.entries {
             edit.tables.set(&progress.tables, indexes.0, table);
@@ -350,7 +350,7 @@ impl DdlOutcome {
     /// Restarts the copy of child tables that already have rows on the target while a parent's copy is unfinished. The target can
     /// reproduce an unlogged cascade only from a complete parent, so a child must be empty until its parents are copied
     /// (docs/algorithms/copy.md#cascades).
-    fn copy_children_again(&mut self, progress: &Progress) {
+    fn recopy_children(&mut self, progress: &Progress) {
         let is_unfinished = |outcome: &Self, name: &TableName| match outcome.entry(name) {
             Some(entry) => !entry.is_complete(),
             None if outcome.catalog.is_skipped(name) => true,
@@ -374,7 +374,7 @@ impl DdlOutcome {
                 entry.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some()) && has_unfinished_parent(&entry.table)
             };
             if let Some(at) = self.entries.iter().position(is_due) {
-                self.entries[at].copy_again(OldRows::Emptied);
+                self.entries[at].schedule_recopy(OldRows::Emptied);
                 continue;
             }
             let restarted: Vec<&TableName> = self

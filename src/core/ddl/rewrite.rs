@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::core::ddl::statement::clauses;
-use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, bytes_of_characters, characters, spanned};
+use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, byte_range, characters, spanned};
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::TableName;
@@ -481,7 +481,7 @@ impl<'a> Tokenized<'a> {
 
     /// Converts a span of the decoded text to a byte range in the original statement.
     fn bytes(&self, span: Range<usize>) -> Range<usize> {
-        bytes_of_characters(self.text, self.reading.client_collation, &self.characters, span)
+        byte_range(self.text, self.reading.client_collation, &self.characters, span)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use crate::core::ddl::statement::clauses;
-use crate::core::sql::token::{ParseMode, SqlToken, bytes_of_characters, characters, spanned};
+use crate::core::sql::token::{ParseMode, SqlToken, byte_range, characters, spanned};
 use crate::core::table::schema::{ColumnKind, TableSchema};
 
 /// Functions that return the current time in the session's time zone.
@@ -62,7 +62,7 @@ impl ZoneUse {
             let is_call = at >= 2 && is_word(at - 2, "unix_timestamp") && is_sign(at - 1, '(') && is_sign(at + 1, ')');
             let call = is_call.then(|| {
                 let characters = spanned[at - 2].1.start..spanned[at + 1].1.end;
-                bytes_of_characters(text, reading.client_collation, &read, characters)
+                byte_range(text, reading.client_collation, &read, characters)
             });
             is_date(written).then(|| TimeLiteral {
                 text: written.to_owned(),

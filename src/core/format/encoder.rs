@@ -43,7 +43,7 @@ impl Encoder {
             RecordFormat::MaxwellJson => Box::new(MaxwellEnvelope::new(&spec.maxwell, &tables)),
         };
         for table in tables.iter().filter(|table| format.has_keyless_records(table)) {
-            topics.record_keyless_records(table.topic());
+            topics.mark_keyless(table.topic());
         }
         let rows = RowRecordWriter::new(spec.oversized);
         Ok(Self {

@@ -48,8 +48,8 @@ impl RecordTable {
         let name = &schema.name;
         let declared = schema.columns.iter().zip(TableDeclaration::new(schema).columns);
         let columns = declared.map(|(column, declaration)| RecordColumn::new(name, column, declaration));
-        let key = chosen_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
-        let partition_rule = match chosen_columns(schema, &spec.partition_columns, "partition_columns")? {
+        let key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
+        let partition_rule = match selected_columns(schema, &spec.partition_columns, "partition_columns")? {
             Some(columns) => PartitionRule::Columns(columns),
             None if key.is_empty() || spec.partition == Partitioning::Table => PartitionRule::Table,
             None => PartitionRule::Key,
@@ -218,7 +218,7 @@ fn full_name(name: &TableName) -> String {
 }
 
 /// Returns the ordinals of the columns that an option lists; `None` if the option has no entry for the table.
-fn chosen_columns(table: &TableSchema, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
+fn selected_columns(table: &TableSchema, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
     let ordinal = |name: &String| {
         let mut columns = table.columns.iter();
         let found = columns.position(|column| column.name.to_lowercase() == name.to_lowercase());

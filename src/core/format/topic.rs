@@ -102,7 +102,7 @@ impl TopicList {
         &self.topics
     }
 
-    pub(crate) fn record_keyless_records(&mut self, topic: usize) {
+    pub(crate) fn mark_keyless(&mut self, topic: usize) {
         self.topics[topic].has_keyless_records = true;
     }
 

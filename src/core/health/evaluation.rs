@@ -13,7 +13,7 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
 use crate::core::alert::verdict::VerifyVerdict;
-use crate::core::cutover::state::SourceBreach;
+use crate::core::cutover::state::SourceViolation;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::{JobPhase, JobSummary};
 use crate::core::job::merge::EffectiveState;
@@ -168,7 +168,7 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
     let has_warning = purge_in_ms.is_some() || context.alerted.contains(&subject) || (is_failing && job.is_retrying);
     JobHealth {
         situation,
-        attention: match SourceBreach::of(job.record) {
+        attention: match SourceViolation::of(job.record) {
             Some(_) => Attention::Act,
             None => situation.attention(is_lasting, has_warning),
         },

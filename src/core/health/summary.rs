@@ -123,7 +123,7 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Whether the local peer owns the job.
-    pub fn is_owned_here(&self) -> bool {
+    pub fn is_owned_locally(&self) -> bool {
         let owner = self.claim.and_then(|claim| find(self.roster, &claim.owner));
         owner.is_some_and(|owner| owner.is_self)
     }

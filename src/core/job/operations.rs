@@ -16,7 +16,7 @@ use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, 
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
-use crate::core::job::versions::{self, past_of};
+use crate::core::job::versions::{self, past_specs};
 use crate::core::redactable::Redactable;
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::transaction_set::TransactionId;
@@ -232,7 +232,7 @@ pub(crate) fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, wha
     }
     let next = record.version() + 1;
     let dot = actor.dot(&mut record);
-    record.past = merge_past(&record.past, &past_of(&record.spec));
+    record.past = merge_past(&record.past, &past_specs(&record.spec));
     record.spec.clear();
     record.spec.insert(dot.clone(), entry(spec, next, actor));
     actor.note(&mut record, dot, what, note);

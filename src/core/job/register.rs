@@ -19,11 +19,11 @@ pub(crate) trait Register: Serialize + DeserializeOwned {
     fn version(&self) -> u64;
 
     fn of(record: &JobRecord) -> Option<Self> {
-        Self::of_key(record, "")
+        Self::for_key(record, "")
     }
 
     /// Reads the register for `key`, for register types that have one value per key.
-    fn of_key(record: &JobRecord, key: &str) -> Option<Self> {
+    fn for_key(record: &JobRecord, key: &str) -> Option<Self> {
         let (_, value) = record
             .extra
             .iter()

@@ -286,7 +286,7 @@ impl SinkSpec {
     }
 
     /// Returns whether the target executes foreign key cascades itself. The source does not log the rows that a cascade changes.
-    pub fn repeats_cascades(&self) -> bool {
+    pub fn replays_cascades(&self) -> bool {
         match self {
             Self::Mysql(_) => true,
             Self::Kafka(_) => false,

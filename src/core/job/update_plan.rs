@@ -204,11 +204,11 @@ pub(crate) fn fixed_part(spec: &Value) -> Value {
 }
 
 /// Returns the part of the spec that tasks read only at startup. The tasks restart when it changes.
-pub(crate) fn restarting_part(spec: &Value) -> Value {
+pub(crate) fn restart_fields(spec: &Value) -> Value {
     without("", spec, &|path| is_live(path) || affects_scope(path))
 }
 
-fn without(path: &str, value: &Value, is_left_out: &impl Fn(&str) -> bool) -> Value {
+fn without(path: &str, value: &Value, is_omitted: &impl Fn(&str) -> bool) -> Value {
     let Value::Object(fields) = value else { return value.clone() };
     let below = |key: &String| {
         if path.is_empty() {
@@ -217,9 +217,9 @@ fn without(path: &str, value: &Value, is_left_out: &impl Fn(&str) -> bool) -> Va
             format!("{path}.{key}")
         }
     };
-    let kept = fields.iter().filter(|(key, _)| !is_left_out(&below(key)));
+    let kept = fields.iter().filter(|(key, _)| !is_omitted(&below(key)));
     Value::Object(
-        kept.map(|(key, value)| (key.clone(), without(&below(key), value, is_left_out)))
+        kept.map(|(key, value)| (key.clone(), without(&below(key), value, is_omitted)))
             .collect(),
     )
 }
@@ -413,7 +413,7 @@ mod tests {
                 "{path}: another task, unless it is live"
             );
             assert_eq!(
-                differs_in(restarting_part),
+                differs_in(restart_fields),
                 ![Live, CopyTables].contains(&running),
                 "{path}: tasks restart for what they cannot take up"
             );

@@ -30,7 +30,7 @@ pub enum VersionError {
 }
 
 /// Converts the live specs to `PastSpec` entries, omitting those that are too large to keep.
-pub fn past_of(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
+pub fn past_specs(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
     let fits = |entry: &&SpecEntry| canonical_json(&entry.spec).len() <= PAST_SPEC_BYTES_MAX;
     let kept = live.iter().filter(|(_, entry)| fits(entry));
     kept.map(|(dot, entry)| PastSpec {

@@ -95,7 +95,7 @@ impl FenceRecord {
             source: None,
             since_ms: now_ms,
             committed_ms: None,
-            deaths: own.map_or(0, |own| own.deaths_after_takeover(request, now_ms)),
+            deaths: own.map_or(0, |own| own.crashes_after_takeover(request, now_ms)),
             is_purged: false,
         })
     }
@@ -226,7 +226,7 @@ impl FenceRecord {
         self.epoch > request.epoch_seen && (is_protected || self.row(now_ms).is_fenced_out())
     }
 
-    fn deaths_after_takeover(&self, request: &AcquireRequest, now_ms: u64) -> u32 {
+    fn crashes_after_takeover(&self, request: &AcquireRequest, now_ms: u64) -> u32 {
         match &self.owner {
             Some(_) if self.committed_ms.is_some() => 0,
             // The same process is reconnecting, which does not count as a death.
@@ -324,8 +324,8 @@ pub(super) mod tests {
     fn only_owners_without_commits_count_as_crashes() {
         let mut found = first();
         let next = request("b", 1, 1);
-        assert_eq!(found.deaths_after_takeover(&next, 5000), 1);
+        assert_eq!(found.crashes_after_takeover(&next, 5000), 1);
         found.record_commit(Epoch(1), 2000);
-        assert_eq!(found.deaths_after_takeover(&next, 5000), 0);
+        assert_eq!(found.crashes_after_takeover(&next, 5000), 0);
     }
 }

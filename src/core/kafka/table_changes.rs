@@ -22,7 +22,7 @@ pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) ->
     let mut copied = Vec::new();
     for step in &ddl.steps {
         for name in apply(step, ddl, &mut outcome, before, wanted)? {
-            outcome.copy_again(&name, old_rows(outcome.table(&name)));
+            outcome.schedule_recopy(&name, old_rows(outcome.table(&name)));
             copied.push(name);
         }
         // An earlier step of the same statement may have marked the table to be copied again. Update the list to use the table's
@@ -82,7 +82,7 @@ fn apply(
                 is_unknown || (is_half_copied(name) && key_differs(old, &new))
             });
             copied.extend(has_other_rows.then(|| name.clone()));
-            outcome.outdate_ghosts(name);
+            outcome.invalidate_ghosts(name);
             outcome.put(new);
             if let DdlStep::Swap { ghost, .. } = step {
                 outcome.forget_ghost(ghost);
@@ -100,7 +100,7 @@ fn apply(
         }
         (DdlStep::Drop { table }, _) => outcome.remove(table),
         (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
-        (DdlStep::Truncate { table }, _) => outcome.outdate_ghosts(table),
+        (DdlStep::Truncate { table }, _) => outcome.invalidate_ghosts(table),
         (DdlStep::AlterSchema { schema, collation }, _) => outcome.set_collation(schema, collation),
         (DdlStep::Catalog(change), defined) => outcome.note(change, ddl, defined),
         (DdlStep::Repoint { .. }, _) | (DdlStep::Create { .. } | DdlStep::Execute { .. } | DdlStep::Swap { .. }, None) => {}

@@ -106,7 +106,7 @@ impl Nomination {
         self.claim.as_ref().map_or(Epoch(0), |claim| claim.epoch)
     }
 
-    fn is_claim_mine(&self) -> bool {
+    fn owns_claim(&self) -> bool {
         self.claim
             .as_ref()
             .is_some_and(|claim| claim.owner == self.me && !claim.is_released)
@@ -255,7 +255,7 @@ impl Nomination {
 
     /// Releases this peer's claim, unless it is already released.
     fn release(&mut self, effects: &mut Vec<NominationEffect>) {
-        if self.is_claim_mine() {
+        if self.owns_claim() {
             effects.push(NominationEffect::ReleaseClaim);
         }
         if let Some(claim) = self.claim.as_mut().filter(|claim| claim.owner == self.me) {
@@ -359,7 +359,7 @@ impl Nomination {
         let turn = STAGGER.saturating_mul(self.rank.unwrap_or(u32::MAX)) + jitter;
         let due = if self.has_other_owner() {
             self.restart.until().max(self.sign_at + PROTECTION) + turn
-        } else if self.is_claim_mine() {
+        } else if self.owns_claim() {
             // This peer owned the sink before a failure or a restart, so it resumes without waiting for its turn.
             Duration::ZERO
         } else {

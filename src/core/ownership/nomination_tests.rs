@@ -138,7 +138,7 @@ fn ping_reply_renews_owner_protection() {
 }
 
 #[test]
-fn old_commit_gives_only_remaining_protection() {
+fn owner_protection_runs_from_last_commit() {
     let mut peer = Peer::new(0);
     peer.at(0, NominationEvent::ClaimSeen(claim("a", 4))).at(0, runs());
     assert_eq!(peer.ticks(0, 10_000), Some(3000));
@@ -168,7 +168,7 @@ fn released_sink_is_taken_over_immediately() {
 }
 
 #[test]
-fn drained_sink_is_taken_over_on_first_notice() {
+fn drained_sink_is_taken_over_without_delay() {
     let released = || {
         NominationEvent::ClaimSeen(Claim {
             is_released: true,

@@ -42,7 +42,7 @@ pub struct RowSubset {
 
 impl RowSubset {
     /// Returns the replicated rows of a table that a job has selected.
-    pub fn from_chosen(chosen: &SelectedTable) -> Self {
+    pub fn from_selected(chosen: &SelectedTable) -> Self {
         let Some(rule) = &chosen.rule else { return Self::default() };
         let renamed = rule.to.columns.iter().map(|(old, new)| (old.to_lowercase(), new.clone()));
         Self {
@@ -129,7 +129,7 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
     for (at, table) in chosen.iter().enumerate() {
         together.entry(table.to.to_string()).or_default().push(at);
     }
-    let ranges: Vec<_> = chosen.iter().map(|table| RowSubset::from_chosen(table).ranges()).collect();
+    let ranges: Vec<_> = chosen.iter().map(|table| RowSubset::from_selected(table).ranges()).collect();
     let mut faults = Vec::new();
     let mut pairs: Vec<(usize, usize)> = together
         .values()

@@ -89,8 +89,8 @@ impl Projection {
         let Some(columns) = &self.columns else {
             return Ok(image);
         };
-        let is_left_out = |at: &usize| image.has(*at) && !columns.contains(at);
-        let has_more = (0..self.source.columns()).any(|at| is_left_out(&at));
+        let is_omitted = |at: &usize| image.has(*at) && !columns.contains(at);
+        let has_more = (0..self.source.columns()).any(|at| is_omitted(&at));
         let present = bitmap(columns.len() + 1, |at| columns.get(at).map_or(has_more, |at| image.has(*at)));
         let row = self.row(image.row)?;
         Ok(PartialRow { row, present })

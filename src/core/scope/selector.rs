@@ -31,7 +31,7 @@ impl TableSelector {
     /// Returns the target name of `parent`, for use in a foreign key of `child`. Returns `None` if that foreign key cannot
     /// exist on the target.
     pub fn parent_on_target(&self, child: &SelectedTable, parent: &TableName) -> Option<TableName> {
-        if !child.has_source_form() {
+        if !child.has_source_layout() {
             return None;
         }
         match self.choice(parent) {
@@ -53,7 +53,7 @@ pub struct RowMapping {
 
 impl SelectedTable {
     /// Whether the table keeps its own name and all its columns on the target, possibly in another schema.
-    pub fn has_source_form(&self) -> bool {
+    pub fn has_source_layout(&self) -> bool {
         let has_all_columns = |rule: &TableRule| rule.columns.is_empty() && rule.to.columns.is_empty();
         self.to.table == self.name.table && self.rule.as_ref().is_none_or(has_all_columns)
     }

@@ -270,7 +270,7 @@ pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Ve
 }
 
 /// Converts a byte range in `read`, the result of `characters`, to the corresponding range in the original `text`.
-pub fn bytes_of_characters(text: &[u8], client_collation: u16, read: &str, span: Range<usize>) -> Range<usize> {
+pub fn byte_range(text: &[u8], client_collation: u16, read: &str, span: Range<usize>) -> Range<usize> {
     let offsets = byte_offsets(text, client_collation, read);
     offsets[span.start]..offsets[span.end]
 }
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn double_quoted_name_ends_as_on_source() {
+    fn double_quoted_name_is_lexed_as_on_source() {
         let reading = |sql_mode| ParseMode {
             sql_mode,
             client_collation: 255,

@@ -20,7 +20,7 @@ impl Columns<'_> {
     }
 
     /// Whether this is a source column that is not replicated.
-    fn is_left_out(&self, name: &str) -> bool {
+    fn is_omitted(&self, name: &str) -> bool {
         self.all.contains(&name) && self.new_name(name).is_none()
     }
 }
@@ -42,7 +42,7 @@ pub(crate) fn rewritten(
     };
     let (lines, options) = match columns {
         None => (lines.into_iter().map(str::to_owned).collect::<Vec<_>>(), options.to_owned()),
-        Some(columns) => (chosen_lines(&lines, columns)?, renamed(options, columns)?),
+        Some(columns) => (selected_lines(&lines, columns)?, renamed(options, columns)?),
     };
     let lines: Vec<String> = lines.into_iter().map(|line| rename_generated_check(line, name, to)).collect();
     Ok(format!(
@@ -339,7 +339,7 @@ pub(crate) fn listed_columns(definition: &str) -> Vec<String> {
 }
 
 /// Returns the columns in their new order, followed by the table's other lines.
-fn chosen_lines(lines: &[&str], columns: &Columns<'_>) -> Result<Vec<String>, String> {
+fn selected_lines(lines: &[&str], columns: &Columns<'_>) -> Result<Vec<String>, String> {
     let mut kept = Vec::new();
     for (old, new) in &columns.chosen {
         let head = format!("  {} ", quoted(old));
@@ -378,7 +378,7 @@ pub(crate) fn renamed(text: &str, columns: &Columns<'_>) -> Result<String, Strin
         match columns.new_name(&name) {
             _ if token.starts_with('\'') => out.push_str(token),
             Some(new) => out.push_str(&quoted(new)),
-            None if columns.is_left_out(&name) => return Err(format!("column `{name}`, which is not selected")),
+            None if columns.is_omitted(&name) => return Err(format!("column `{name}`, which is not selected")),
             None => out.push_str(token),
         }
         rest = &rest[token.len()..];

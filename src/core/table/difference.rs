@@ -228,7 +228,7 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
 /// Whether the definition `now` shows that the change from `before` to `after` was applied. Everything that the change adds
 /// must be present, everything that it drops must be absent, and the columns must match `after`. Anything that appears only
 /// in `now` is ignored. Returns false if `before` and `after` are identical, because there is then no effect to detect.
-pub(crate) fn shows_effect(before: &str, after: &str, now: &str) -> bool {
+pub(crate) fn reflects_change(before: &str, after: &str, now: &str) -> bool {
     let (Ok(before), Ok(after), Ok(now)) = (Definition::new(before), Definition::new(after), Definition::new(now)) else {
         return false;
     };
@@ -281,24 +281,24 @@ mod tests {
     fn detects_applied_ddl_despite_target_extras() {
         let with = |line: &str| BEFORE.replace("  KEY `kb`", &format!("  {line},\n  KEY `kb`"));
         let after = with("KEY `new` (`a`)");
-        assert!(shows_effect(BEFORE, &after, &after));
+        assert!(reflects_change(BEFORE, &after, &after));
         let own = "KEY `own` (`a`)";
-        assert!(shows_effect(
+        assert!(reflects_change(
             BEFORE,
             &after,
             &after.replace("  KEY `kb`", &format!("  {own},\n  KEY `kb`"))
         ));
-        assert!(!shows_effect(BEFORE, &after, &with(own)), "another index came");
-        assert!(!shows_effect(BEFORE, &after, BEFORE));
-        assert!(!shows_effect(BEFORE, BEFORE, BEFORE), "nothing to be seen");
+        assert!(!reflects_change(BEFORE, &after, &with(own)), "another index came");
+        assert!(!reflects_change(BEFORE, &after, BEFORE));
+        assert!(!reflects_change(BEFORE, BEFORE, BEFORE), "nothing to be seen");
         let gone = BEFORE.replace("  UNIQUE KEY `ua` (`a`),\n", "");
-        assert!(shows_effect(BEFORE, &gone, &gone) && !shows_effect(BEFORE, &gone, BEFORE));
+        assert!(reflects_change(BEFORE, &gone, &gone) && !reflects_change(BEFORE, &gone, BEFORE));
         let wider = BEFORE.replace("`b` int", "`b` bigint");
-        assert!(shows_effect(BEFORE, &wider, &wider) && !shows_effect(BEFORE, &wider, &gone));
+        assert!(reflects_change(BEFORE, &wider, &wider) && !reflects_change(BEFORE, &wider, &gone));
         let more = wider.replace("  PRIMARY KEY", "  `z` int,\n  PRIMARY KEY");
-        assert!(!shows_effect(BEFORE, &wider, &more), "a column that rows do not have");
+        assert!(!reflects_change(BEFORE, &wider, &more), "a column that rows do not have");
         let commented = BEFORE.replace("x = y", "z");
-        assert!(shows_effect(BEFORE, &commented, &commented) && !shows_effect(BEFORE, &commented, &gone));
+        assert!(reflects_change(BEFORE, &commented, &commented) && !reflects_change(BEFORE, &commented, &gone));
     }
 
     #[test]

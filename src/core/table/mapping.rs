@@ -146,8 +146,8 @@ impl TableSchema {
 
     /// Returns the names of the table's key columns in lower case; empty for a keyless table.
     pub fn key_names(&self) -> Vec<String> {
-        let of_key = self.key.iter().flat_map(|key| &key.columns);
-        of_key.map(|at| self.columns[*at].name.to_lowercase()).collect()
+        let for_key = self.key.iter().flat_map(|key| &key.columns);
+        for_key.map(|at| self.columns[*at].name.to_lowercase()).collect()
     }
 }
 

@@ -347,7 +347,7 @@ impl SinkMeter {
     }
 
     /// Returns the applied GTIDs; `None` if this flow has seen no progress.
-    pub(super) fn committed_so_far(&self) -> Option<String> {
+    pub(super) fn committed_position(&self) -> Option<String> {
         let state = self.lock();
         state.is_started.then(|| state.applied.to_string())
     }
@@ -682,7 +682,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_copy_means_no_copy_pause() {
+    async fn copy_pause_requires_active_copy() {
         let meter = SinkMeter::default();
         meter.acquired(Epoch(1), &Progress::default());
         meter.started(&set(5), &[]);

@@ -68,7 +68,7 @@ pub type ChooseSource = Arc<dyn Fn(&[NodeId]) -> Result<SourcePeer, String> + Se
 
 /// Completes when the source task should move from the given peer to another eligible peer, even though the given peer still
 /// works.
-pub type LeaveSource = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Sync>;
+pub type SourceMonitor = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Polls the other peers for one that is eligible to run the sink and can reach both the target and a source. Returns that peer's
 /// name within a few seconds.
@@ -120,7 +120,7 @@ pub struct SinkArgs {
     pub endpoint: Endpoint,
     pub choose_source: ChooseSource,
     /// Decides when to move the source task away from a working peer.
-    pub leave_source: LeaveSource,
+    pub leave_source: SourceMonitor,
     /// Finds another peer for the sink when this peer cannot reach a source.
     pub find_better_peer: FindBetterPeer,
     pub events: mpsc::Sender<SinkEvent>,
@@ -211,7 +211,7 @@ async fn run_as_owner<S: Sink>(
         let epoch = sink.epoch();
         let seq = sink.progress().seq;
         if sink.progress().is_fresh()
-            && let Some(applied) = meter.committed_so_far().or(args.committed_before.clone())
+            && let Some(applied) = meter.committed_position().or(args.committed_before.clone())
         {
             drop(sink.release().await);
             return Err(lost_progress(&applied).into());

@@ -106,13 +106,13 @@ impl VerifyFeed {
 
     /// Submits the report of a comparison that began at `started_at` and found all rows equal. Continuous verification uses the
     /// report to clear differences that it found earlier.
-    pub fn offer_proof(&self, proof: VerifyReport, started_at: Instant) {
+    pub fn offer_full_report(&self, proof: VerifyReport, started_at: Instant) {
         let state = &mut *self.lock();
         state.proof = state.report.is_some().then_some((proof, started_at));
     }
 
-    /// Takes the comparison submitted with `offer_proof`; `None` if there is no new one.
-    pub fn take_proof(&self) -> Option<(VerifyReport, Instant)> {
+    /// Takes the comparison submitted with `offer_full_report`; `None` if there is no new one.
+    pub fn take_full_report(&self) -> Option<(VerifyReport, Instant)> {
         self.lock().proof.take()
     }
 

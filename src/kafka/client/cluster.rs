@@ -243,7 +243,7 @@ impl KafkaClient {
     ) -> Result<Vec<HangingTransaction>, ClientError> {
         call("look for hanging transactions", CALL_TIMEOUT, async {
             producer
-                .left_open_in(partitions_of(&self.existing_topics(topics).await?))
+                .find_hanging(partitions_of(&self.existing_topics(topics).await?))
                 .await
         })
         .await

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use krafka::__private::protocol::{self, RecordBatch, VersionedDecode};
 
-pub(crate) fn decode_answers(version: i16, body: &Bytes) {
+pub(crate) fn decode_responses(version: i16, body: &Bytes) {
     fn decode<T: VersionedDecode>(version: i16, mut body: Bytes) {
         drop(T::decode_versioned(version, &mut body));
     }

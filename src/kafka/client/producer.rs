@@ -156,7 +156,7 @@ impl KafkaProducer {
     }
 
     /// Returns the transactions that earlier producers with the same transactional id left open in these partitions.
-    pub(super) async fn left_open_in(&self, partitions: Vec<TopicPartition>) -> krafka::Result<Vec<HangingTransaction>> {
+    pub(super) async fn find_hanging(&self, partitions: Vec<TopicPartition>) -> krafka::Result<Vec<HangingTransaction>> {
         self.open_transactions(partitions, self.producer.producer_id(), self.producer.producer_epoch() - 1)
             .await
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use crate::core::cutover::state::{Cutover, SourceBreach};
+use crate::core::cutover::state::{Cutover, SourceViolation};
 use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::position::BinlogPosition;
@@ -27,12 +27,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until a source server accepts application writes again, for example after a restart or a failover.
-pub(crate) async fn reopened(spec: &JobSpec, cutover: &Cutover) -> SourceBreach {
+pub(crate) async fn reopened(spec: &JobSpec, cutover: &Cutover) -> SourceViolation {
     loop {
         sleep(CHECK_INTERVAL).await;
         if let Ok(Some(server)) = writable_server(spec, cutover).await {
             let text = format!("The old source {server} accepts writes from applications again.");
-            return SourceBreach { is_write: false, text };
+            return SourceViolation { is_write: false, text };
         }
     }
 }
@@ -53,7 +53,11 @@ async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<Str
 ///
 /// # Errors
 /// The server cannot be read. The call can be retried.
-pub(crate) async fn foreign_write(spec: &JobSpec, cutover: &Cutover, reader: &mut ReaderOptions) -> Result<SourceBreach, Error> {
+pub(crate) async fn foreign_write(
+    spec: &JobSpec,
+    cutover: &Cutover,
+    reader: &mut ReaderOptions,
+) -> Result<SourceViolation, Error> {
     credentials::permit(spec, Task::Source)?;
     let server = spec.source.endpoint.at(&cutover.source);
     let wanted = spec.scope().selector();
@@ -127,7 +131,7 @@ impl WatchedTransaction {
         self.is_in_body
     }
 
-    fn verdict(mut self, read: &mut TransactionSet, end: &BinlogPosition) -> Option<SourceBreach> {
+    fn verdict(mut self, read: &mut TransactionSet, end: &BinlogPosition) -> Option<SourceViolation> {
         self.gtid.end_at(end);
         read.add(&self.gtid);
         let written = self.written.filter(|_| !self.has_mark)?;
@@ -135,6 +139,6 @@ impl WatchedTransaction {
             "Transaction {} changed {written} on the old source after the switch, and is missing on the new primary.",
             self.gtid
         );
-        Some(SourceBreach { is_write: true, text })
+        Some(SourceViolation { is_write: true, text })
     }
 }

@@ -102,7 +102,7 @@ impl<'a> LockedDecision<'a> {
                 self.server.rival = self
                     .server
                     .rival
-                    .max(row.as_rival(job_of(&id) == job_of(&self.terms.id), self.server.access));
+                    .max(row.as_competitor(job_of(&id) == job_of(&self.terms.id), self.server.access));
             }
         }
         Ok(())
@@ -110,7 +110,7 @@ impl<'a> LockedDecision<'a> {
 
     async fn create_table(&mut self, meta: &Meta) -> Result<(), Error> {
         let access = self.server.access;
-        self.admit_own_writes().await?;
+        self.allow_own_writes().await?;
         let created = async {
             // Create the other meta tables too, so that jobs which read this server recognise the schema as a meta schema.
             meta.ensure(self.session).await?;
@@ -159,7 +159,7 @@ impl<'a> LockedDecision<'a> {
         let table = self.table.clone();
         let id = quote::text(&self.terms.id);
         if !self.server.row.is_settled {
-            self.admit_own_writes().await?;
+            self.allow_own_writes().await?;
             let start = match positions::preferred_form(self.session).await? {
                 // This yields an empty position instead of an error if the server has no binary log. Such a server has no
                 // failback job, so the position is not needed.
@@ -241,7 +241,7 @@ impl<'a> LockedDecision<'a> {
         Ok(())
     }
 
-    async fn admit_own_writes(&mut self) -> Result<(), Error> {
+    async fn allow_own_writes(&mut self) -> Result<(), Error> {
         let mode = self.server.access.mode.min(WriteMode::ReadOnly);
         self.set_access(
             "GLOBAL",

@@ -53,7 +53,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
             .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
     }
     if survey.sees_all {
-        survey_accounts(session, schemas, &programs, &grants, &mut survey).await?;
+        inventory_accounts(session, schemas, &programs, &grants, &mut survey).await?;
         survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
     }
     if survey.sees_all && survey.limited_flavor.is_none() {
@@ -70,7 +70,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
     Ok(survey)
 }
 
-async fn survey_accounts(
+async fn inventory_accounts(
     session: &mut Session,
     schemas: &[String],
     programs: &[ListedProgram],

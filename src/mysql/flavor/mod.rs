@@ -98,11 +98,11 @@ impl Flavor {
         self.family == Family::MariaDb
     }
 
-    fn is_mysql_from(self, version: u32) -> bool {
+    fn is_mysql_at_least(self, version: u32) -> bool {
         !self.is_mariadb() && self.version >= version
     }
 
-    fn is_mariadb_from(self, version: u32) -> bool {
+    fn is_mariadb_at_least(self, version: u32) -> bool {
         self.is_mariadb() && self.version >= version
     }
 
@@ -135,14 +135,14 @@ impl Flavor {
             | "range_optimizer_max_mem_size"
             | "old_alter_table" => !self.is_mariadb(),
             "information_schema_stats_expiry" | "default_collation_for_utf8mb4" | "persisted_globals_load" => {
-                self.is_mysql_from(80_000)
+                self.is_mysql_at_least(80_000)
             }
             "binlog_expire_logs_seconds" => !self.is_mysql_5_7(),
-            "binlog_expire_logs_auto_purge" => self.is_mysql_from(80_029),
+            "binlog_expire_logs_auto_purge" => self.is_mysql_at_least(80_029),
             "explicit_defaults_for_timestamp" => !self.is_mariadb() || self.version >= 100_609,
             "max_statement_time" | "alter_algorithm" => self.is_mariadb(),
-            "character_set_collations" => self.is_mariadb_from(110_200),
-            "innodb_snapshot_isolation" => self.is_mariadb_from(110_600),
+            "character_set_collations" => self.is_mariadb_at_least(110_200),
+            "innodb_snapshot_isolation" => self.is_mariadb_at_least(110_600),
             _ => true,
         }
     }
@@ -223,7 +223,7 @@ impl Flavor {
 
     /// Whether `performance_schema` shows who holds row locks and metadata locks.
     pub(crate) fn has_lock_tables(self) -> bool {
-        self.is_mysql_from(80_000)
+        self.is_mysql_at_least(80_000)
     }
 }
 
@@ -231,7 +231,7 @@ impl Flavor {
 impl Flavor {
     /// Whether the server has MySQL 8.0 roles and dynamic privileges, such as `CONNECTION_ADMIN` and `SHOW_ROUTINE`.
     pub(crate) fn has_dynamic_privileges(self) -> bool {
-        self.is_mysql_from(80_000)
+        self.is_mysql_at_least(80_000)
     }
 
     /// Returns this server's name for a MySQL 8.0 privilege; `None` if the privilege is not needed on this server.
@@ -286,7 +286,7 @@ impl Flavor {
 
     /// The statement that shows where the binary log ends.
     pub(crate) fn binlog_status(self) -> &'static str {
-        if self.is_mysql_from(80_200) {
+        if self.is_mysql_at_least(80_200) {
             "SHOW BINARY LOG STATUS"
         } else {
             "SHOW MASTER STATUS"
@@ -315,7 +315,7 @@ impl Flavor {
     /// Whether row events must include generated values, because the server stores them instead of computing them. Newer MariaDB
     /// versions both store and compute them.
     pub(crate) fn needs_generated_in_events(self) -> bool {
-        !self.is_mysql_from(80_000)
+        !self.is_mysql_at_least(80_000)
     }
 
     /// Whether a 16-byte column may sort in an order other than its byte order, as MariaDB's UUID type does.
@@ -386,11 +386,11 @@ impl Flavor {
     /// event, and `explicit_timestamps` is the server's global `explicit_defaults_for_timestamp`.
     pub(crate) fn complete_session(self, session: &mut DdlSession, flags: u32, explicit_timestamps: bool) {
         const MARIADB_EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
-        if self.is_mysql_from(80_000) {
+        if self.is_mysql_at_least(80_000) {
             return;
         }
         let logged = self
-            .is_mariadb_from(101_000)
+            .is_mariadb_at_least(101_000)
             .then_some(flags & MARIADB_EXPLICIT_TIMESTAMPS != 0);
         session.explicit_timestamps = session.explicit_timestamps.or(logged).or(Some(explicit_timestamps));
         session.utf8mb4_collation.get_or_insert(UTF8MB4_GENERAL_CI);
@@ -443,10 +443,10 @@ impl Flavor {
         const UTF8MB3_GENERAL_CI: u16 = 33;
         const UTF8MB4_0900_AI_CI: u16 = 255;
         match id {
-            255..=323 if !self.is_mysql_from(80_000) => UTF8MB4_GENERAL_CI,
-            76 if !self.is_mysql_from(80_000) => UTF8MB3_GENERAL_CI,
-            2048.. if self.is_mariadb_from(101_000) => id,
-            2304..=2559 if self.is_mysql_from(80_000) => UTF8MB4_0900_AI_CI,
+            255..=323 if !self.is_mysql_at_least(80_000) => UTF8MB4_GENERAL_CI,
+            76 if !self.is_mysql_at_least(80_000) => UTF8MB3_GENERAL_CI,
+            2048.. if self.is_mariadb_at_least(101_000) => id,
+            2304..=2559 if self.is_mysql_at_least(80_000) => UTF8MB4_0900_AI_CI,
             2304..=2559 => UTF8MB4_GENERAL_CI,
             2048..=2303 => UTF8MB3_GENERAL_CI,
             _ if self.is_mariadb() => id,
@@ -469,12 +469,12 @@ impl Flavor {
     /// Returns the mask of logged `sql_mode` bits that this server accepts. ANSI is excluded, because it would enable modes
     /// that were off when the statement was parsed.
     pub(crate) fn mode_bits(self) -> u64 {
-        0xeff8_00ef | if self.is_mysql_from(80_000) { MODE_BIT_32 } else { 0 }
+        0xeff8_00ef | if self.is_mysql_at_least(80_000) { MODE_BIT_32 } else { 0 }
     }
 
     /// A query for the names of all collations.
     pub(crate) fn collation_list(self) -> &'static str {
-        if self.is_mariadb_from(101_000) {
+        if self.is_mariadb_at_least(101_000) {
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"
         } else {
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS"
@@ -493,7 +493,7 @@ impl Flavor {
     /// Whether `SHOW CREATE TABLE` correctly prints characters outside utf8mb3, such as emoji, in defaults and expressions.
     /// Servers that cannot do so print `?` instead.
     pub(crate) fn prints_every_character(self) -> bool {
-        self.is_mysql_from(80_000)
+        self.is_mysql_at_least(80_000)
     }
 
     /// Returns a condition on `information_schema.STATISTICS` that selects the indexes that are usable for an ordered scan with
@@ -519,7 +519,7 @@ impl Flavor {
 
     /// Whether the names of CHECK constraints must be unique in a schema.
     pub(crate) fn has_schema_wide_checks(self) -> bool {
-        self.is_mysql_from(80_000)
+        self.is_mysql_at_least(80_000)
     }
 
     /// Whether JSON is a native binary type, rather than an alias of LONGTEXT.

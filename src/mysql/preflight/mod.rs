@@ -2,7 +2,7 @@
 //! and the checks that compare both databases. The checks of a MySQL target are in `mysql::sink::preflight`.
 //!
 //! Each side is checked by a peer that can reach it. Checks that need both sides run on the target's side, with the facts
-//! collected from the source. Nothing is changed. A check is skipped if an earlier finding makes it impossible. `examine_source`
+//! collected from the source. Nothing is changed. A check is skipped if an earlier finding makes it impossible. `precheck_source`
 //! is the part that a source task repeats when it starts.
 
 pub(super) mod access;
@@ -67,7 +67,7 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
     let tls = access::check_tls(&mut session, endpoint, "source").await?;
     report.findings.push(tls);
     report.findings.extend(access::check_identity(&session, "source"));
-    let (grants, tables) = source_essentials(&mut session, spec, &mut report.findings).await?;
+    let (grants, tables) = check_source_basics(&mut session, spec, &mut report.findings).await?;
     let upstream = other_jobs::upstream(&mut session, &tables.chosen, None).await?;
     if !endpoint.ignores_binlog {
         report
@@ -110,13 +110,13 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
 ///
 /// # Errors
 /// Same as `check_source`.
-pub async fn examine_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    source_essentials(session, spec, &mut findings).await?;
+    check_source_basics(session, spec, &mut findings).await?;
     Ok(findings)
 }
 
-async fn source_essentials(
+async fn check_source_basics(
     session: &mut Session,
     spec: &JobSpec,
     findings: &mut Vec<Finding>,

@@ -14,7 +14,7 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight::settings::{global, global_number};
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect::current_name;
+use crate::mysql::schema::inspect::modern_name;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::system_zone::fixed_offset;
 
@@ -273,13 +273,13 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
         let of_columns = table.columns.iter().filter_map(|column| column.collation.clone());
         for collation in of_columns.chain(table.collation.clone()) {
             needed
-                .entry(current_name(&session.flavor().collation(&collation)))
+                .entry(modern_name(&session.flavor().collation(&collation)))
                 .or_default()
                 .insert(table.source.to_string());
         }
     }
     let known = session.rows::<String>(session.flavor().collation_list()).await?;
-    let known: BTreeSet<String> = known.iter().map(|name| current_name(name)).collect();
+    let known: BTreeSet<String> = known.iter().map(|name| modern_name(name)).collect();
     let missing: Vec<(&String, &BTreeSet<String>)> = needed.iter().filter(|(name, _)| !known.contains(*name)).collect();
     if missing.is_empty() {
         return Ok(Finding::ok(
@@ -339,7 +339,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
     let there: BTreeMap<String, String> = session.rows::<(String, String)>(sql).await?.into_iter().collect();
     let differs = |(schema, wanted): &(&String, &String)| {
         let found = there.get(*schema);
-        found.is_some_and(|found| current_name(found) != current_name(&flavor.collation(wanted)))
+        found.is_some_and(|found| modern_name(found) != modern_name(&flavor.collation(wanted)))
     };
     let wanted = source
         .tables

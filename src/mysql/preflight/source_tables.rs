@@ -86,7 +86,7 @@ pub(super) async fn check(
             }
             continue;
         };
-        if !spec.sink.repeats_cascades() {
+        if !spec.sink.replays_cascades() {
             findings.extend(unlogged_cascade(&schema));
             schema.cascades.clear();
         }

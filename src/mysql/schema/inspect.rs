@@ -129,7 +129,7 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 
 /// The server's estimates of row counts, in the order of `names`. `None` if it has none.
 pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
-    set_if_known(session, FRESH_ESTIMATES).await?;
+    set_if_supported(session, FRESH_ESTIMATES).await?;
     let mut estimates = BTreeMap::new();
     for some in names.chunks(TABLES_PER_BATCH) {
         let sql = format!(
@@ -164,7 +164,7 @@ pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BT
 }
 
 /// Names of the columns that every INSERT must supply, because they have no default.
-pub async fn needed_columns(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
+pub async fn required_columns(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL \
          AND IFNULL(GENERATION_EXPRESSION, '') = '' AND EXTRA NOT LIKE '%auto_increment%'",
@@ -175,7 +175,7 @@ pub async fn needed_columns(session: &mut Session, name: &TableName) -> Result<V
 
 /// Lets the session see generated invisible primary keys.
 pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error> {
-    set_if_known(session, SHOW_HIDDEN_KEYS).await
+    set_if_supported(session, SHOW_HIDDEN_KEYS).await
 }
 
 /// The names of a table's indexes; none when there is no such table.
@@ -187,7 +187,7 @@ pub async fn index_names(session: &mut Session, name: &TableName) -> Result<Vec<
     session.rows(sql).await
 }
 
-async fn set_if_known(session: &mut Session, statement: &str) -> Result<(), Error> {
+async fn set_if_supported(session: &mut Session, statement: &str) -> Result<(), Error> {
     match session.execute(statement).await {
         Err(error) if error.server_code() == Some(UNKNOWN_VARIABLE) => Ok(()),
         other => other.map(drop),
@@ -452,12 +452,12 @@ fn validate_name(table: &TableName, name: Option<String>) -> Result<Option<Strin
             })
         }
         // Older servers report utf8mb3 under its alias `utf8`. Normalize the name; all servers accept both spellings.
-        name => Ok(name.map(|name| current_name(&name))),
+        name => Ok(name.map(|name| modern_name(&name))),
     }
 }
 
 /// Returns the name of a character set or collation with `utf8mb3` in place of its alias `utf8`.
-pub(crate) fn current_name(name: &str) -> String {
+pub(crate) fn modern_name(name: &str) -> String {
     match name.strip_prefix("utf8") {
         Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
         _ => name.to_owned(),

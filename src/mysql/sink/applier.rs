@@ -71,7 +71,7 @@ impl<'a> Applier<'a> {
             .queue_mut()
             .set_limits(&job.limits.apply(), job.limits.in_flight_bytes());
         target.committer().set_skips(job.skips.clone());
-        target.conflict_state().set_conflict_order(job.resolve_request.clone());
+        target.conflict_state().set_resolve_request(job.resolve_request.clone());
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,

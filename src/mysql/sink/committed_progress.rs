@@ -209,13 +209,13 @@ impl CommittedProgress {
     }
 
     /// Returns whether an upcoming commit must also write skip or conflict records. If so, each commit has to be checked with
-    /// `has_notes_on`.
+    /// `has_records_for`.
     pub(crate) fn has_notes(&self) -> bool {
         self.has_notes
     }
 
     /// Returns whether committing any of these transactions also writes skip or conflict records.
-    pub(crate) fn has_notes_on(&self, transactions: &TransactionSet) -> bool {
+    pub(crate) fn has_records_for(&self, transactions: &TransactionSet) -> bool {
         self.has_notes && self.noted().any(|gtid| transactions.contains(&gtid))
     }
 

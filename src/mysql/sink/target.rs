@@ -185,7 +185,7 @@ impl Target {
     pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
         !self.queue.chunks_are_serial()
             && !self.committer.committed().old_rows(chunk).are_present()
-            && !before.is_some_and(|before| self.committer.committed().has_notes_on(&before.added))
+            && !before.is_some_and(|before| self.committer.committed().has_records_for(&before.added))
     }
 
     /// Starts executing a non-empty group or a chunk concurrently with the work in flight. It commits after that work.
@@ -258,7 +258,7 @@ impl Sink for Target {
 
     async fn examine(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         let mut session = Session::connect(&spec.endpoint).await?;
-        let findings = preflight::examine_target(&mut session, job, spec).await;
+        let findings = preflight::precheck_target(&mut session, job, spec).await;
         session.close().await;
         Ok(findings?)
     }

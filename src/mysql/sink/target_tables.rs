@@ -65,7 +65,7 @@ impl TargetTable {
         let Some(events) = &self.events else {
             return self.sql.effect(effect, limits, check);
         };
-        let is_wanted = events.are_necessary() || (events.are_preferred() && self.gains_from_events(effect, rows_min)?);
+        let is_wanted = events.are_required() || (events.are_preferred() && self.benefits_from_events(effect, rows_min)?);
         let folded = if is_wanted && (check == RowCheck::Key || effect.partials.is_empty()) {
             events.statements(effect, limits)?
         } else {
@@ -86,7 +86,7 @@ impl TargetTable {
         Ok(statements)
     }
 
-    fn gains_from_events(&self, effect: &TableEffect, rows_min: usize) -> Result<bool, Error> {
+    fn benefits_from_events(&self, effect: &TableEffect, rows_min: usize) -> Result<bool, Error> {
         if rows_min == PREFER_SQL {
             return Ok(false);
         }
@@ -117,7 +117,7 @@ impl TargetTable {
     }
 
     pub(crate) fn needs_row_events(&self) -> bool {
-        self.events.as_ref().is_some_and(|events| events.are_necessary())
+        self.events.as_ref().is_some_and(|events| events.are_required())
     }
 }
 
@@ -378,7 +378,7 @@ impl TargetTables {
         warn!(job = %owner.job().name, "the target rejected row events but accepted the same rows as SQL; this stream now \
             prefers SQL");
         for events in self.tables.iter_mut().flatten().filter_map(|table| table.events.as_mut()) {
-            *events = Arc::new(events.only_where_necessary());
+            *events = Arc::new(events.only_if_required());
         }
         self.is_minimal_known = false;
     }

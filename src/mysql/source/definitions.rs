@@ -157,7 +157,7 @@ impl DefinitionReader {
 
 async fn choice(session: &mut Session, spec: &JobSpec, which: TableSubset<'_>) -> Result<Vec<SelectedTable>, Error> {
     let only = match which {
-        TableSubset::One(table) => return Ok(tables::chosen_one(session, spec, table).await?.into_iter().collect()),
+        TableSubset::One(table) => return Ok(tables::selected_table(session, spec, table).await?.into_iter().collect()),
         TableSubset::All => None,
         TableSubset::Some(tables) => Some(inspect::collations(session, tables).await?),
     };

@@ -76,7 +76,7 @@ impl ReplicaSet {
     pub(crate) async fn superseded(mut self, current: &DatabaseSpec) -> Error {
         if let [only] = &self.servers[..] {
             group_primaries::primary_changed(&only.spec, current).await;
-            return taken_over(&format!("another member of {}", only.spec.host), &address(current));
+            return failover_error(&format!("another member of {}", only.spec.host), &address(current));
         }
         let current = address(current);
         let mut chosen_before = None;
@@ -87,7 +87,7 @@ impl ReplicaSet {
             if let (Some(own), Some(chosen)) = (own, &chosen_before)
                 && own.is_superseded_by(chosen)
             {
-                return taken_over(&chosen.address, &current);
+                return failover_error(&chosen.address, &current);
             }
             match self.best(&states) {
                 Ok(best) => chosen_before = best.cloned(),
@@ -123,7 +123,7 @@ impl ReplicaSet {
     }
 }
 
-fn taken_over(new: &str, old: &str) -> Error {
+fn failover_error(new: &str, old: &str) -> Error {
     Error::Failover {
         found: format!("{new} has taken over from {old}").into(),
         fix: "No action needed: the job continues on the new server.".into(),

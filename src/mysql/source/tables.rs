@@ -53,14 +53,14 @@ pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Resu
         Ok(chosen) => chosen,
         refused => return Ok(refused),
     };
-    let absent = not_yet_created(session, spec, &chosen).await?;
+    let absent = missing_tables(session, spec, &chosen).await?;
     chosen.retain(|table| !absent.contains(&table.name));
     Ok(Ok(chosen))
 }
 
 /// Returns the tables that a job names exactly but that do not exist yet; none for a copy-only job. A table that the account may
 /// not read is not returned, because it may exist.
-async fn not_yet_created(session: &mut Session, spec: &JobSpec, named: &[SelectedTable]) -> Result<BTreeSet<TableName>, Error> {
+async fn missing_tables(session: &mut Session, spec: &JobSpec, named: &[SelectedTable]) -> Result<BTreeSet<TableName>, Error> {
     const NO_SUCH_TABLE_OR_SCHEMA: [u16; 2] = [1146, 1049];
     let is_exact = |table: &&SelectedTable| {
         table
@@ -104,7 +104,11 @@ pub(crate) async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec)
 ///
 /// # Errors
 /// The account may not read the table, so its existence is unknown; or the query failed.
-pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<SelectedTable>, Error> {
+pub(crate) async fn selected_table(
+    session: &mut Session,
+    spec: &JobSpec,
+    name: &TableName,
+) -> Result<Option<SelectedTable>, Error> {
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
@@ -173,7 +177,7 @@ pub(crate) async fn definitions_of(
     let wanted = spec.scope().selector();
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
-        if !spec.sink.repeats_cascades() {
+        if !spec.sink.replays_cascades() {
             // Only a MySQL target can repeat a cascade. For other targets, `peer check` warns that cascaded changes are not
             // replicated.
             table.cascades.clear();

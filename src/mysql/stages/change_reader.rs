@@ -53,9 +53,9 @@ impl ChangeReader for BinlogReader {
 }
 
 /// The reader for a job with `binlog = false`. It only ever reports that nothing has changed.
-pub(crate) struct QuietSource(Interval);
+pub(crate) struct IdleSource(Interval);
 
-impl QuietSource {
+impl IdleSource {
     pub(crate) fn new(heartbeat: Duration) -> Self {
         let mut ticks = tokio::time::interval(heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -63,7 +63,7 @@ impl QuietSource {
     }
 }
 
-impl ChangeReader for QuietSource {
+impl ChangeReader for IdleSource {
     async fn next(&mut self) -> Result<ReaderEvent, SourceError> {
         self.0.tick().await;
         Ok(ReaderEvent::Position { position: END_OF_NO_LOG })

@@ -22,9 +22,9 @@ pub(crate) fn check(table: &CopyTable, reason: DiscardReason) -> Result<(), Erro
         DiscardReason::TooLarge if schema.key.is_none() => Err(too_large(schema)),
         DiscardReason::TooLarge => Ok(()),
         _ if table.retries() < RETRIES_MAX => Ok(()),
-        DiscardReason::Stale => Err(always_changed(schema)),
-        DiscardReason::Invalid => Err(always_invalid(schema)),
-        DiscardReason::Cascaded => Err(always_cascaded(schema)),
+        DiscardReason::Stale => Err(table_busy_error(schema)),
+        DiscardReason::Invalid => Err(invalid_chunk_error(schema)),
+        DiscardReason::Cascaded => Err(cascade_retry_error(schema)),
     }
 }
 
@@ -43,7 +43,7 @@ fn too_large(table: &TableSchema) -> Error {
 }
 
 /// Returns the error for a keyless table that changed during every read.
-fn always_changed(table: &TableSchema) -> Error {
+fn table_busy_error(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
         found: format!("a table that has no key and was modified during each of {RETRIES_MAX} reads").into(),
@@ -59,7 +59,7 @@ fn always_changed(table: &TableSchema) -> Error {
 
 /// Returns the error for a chunk that was invalidated on every read, because concurrent changes to its rows had incomplete row
 /// images.
-fn always_invalid(table: &TableSchema) -> Error {
+fn invalid_chunk_error(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
         found: format!(
@@ -73,7 +73,7 @@ fn always_invalid(table: &TableSchema) -> Error {
 }
 
 /// Returns the error for a table that an unlogged foreign key cascade changed during every read.
-fn always_cascaded(table: &TableSchema) -> Error {
+fn cascade_retry_error(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
         found: format!(

@@ -31,7 +31,7 @@ const CHUNK_READ_MAX: u64 = 8 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
-enum ReadAnswer {
+enum ReadResult {
     /// The upper key of the next chunk. `None` if it goes to the end of the table.
     Bound(Option<Key>),
     Read(ReadOutcome),
@@ -41,7 +41,7 @@ enum ReadAnswer {
 struct FinishedRead {
     table: SchemaId,
     reader: ChunkReader,
-    answer: ReadAnswer,
+    answer: ReadResult,
 }
 
 #[derive(Debug)]
@@ -130,7 +130,7 @@ impl ChunkTasks {
             Ok(FinishedRead {
                 table: id,
                 reader,
-                answer: ReadAnswer::Bound(bound),
+                answer: ReadResult::Bound(bound),
             })
         });
     }
@@ -158,7 +158,7 @@ impl ChunkTasks {
             Ok(FinishedRead {
                 table: id,
                 reader,
-                answer: ReadAnswer::Read(outcome),
+                answer: ReadResult::Read(outcome),
             })
         });
     }
@@ -187,11 +187,11 @@ impl ChunkTasks {
         };
         self.idle.push(done.reader);
         match done.answer {
-            ReadAnswer::Bound(high) => {
+            ReadResult::Bound(high) => {
                 self.bounds.push((done.table, high));
                 Ok(None)
             }
-            ReadAnswer::Read(outcome) => {
+            ReadResult::Read(outcome) => {
                 self.busy.remove(&done.table);
                 Ok(Some((done.table, outcome)))
             }

@@ -54,7 +54,7 @@ struct OpenTxn {
 
 impl OpenTxn {
     /// Returns the binlog locations of the next `changes` changes; empty if the reader provides no details.
-    fn next_places(&mut self, changes: usize) -> Vec<RowLocation> {
+    fn next_locations(&mut self, changes: usize) -> Vec<RowLocation> {
         let count = if self.details.is_some() { changes } else { 0 };
         let next = || {
             let place = self.next_place.clone();
@@ -347,7 +347,7 @@ impl Interleaver {
     }
 
     async fn push_changes(&mut self, mut changes: Vec<Change>, mut bytes: u64, out: &mut Vec<Item>) -> Result<(), FlowError> {
-        let mut places = open_txn(&mut self.txn)?.next_places(changes.len());
+        let mut places = open_txn(&mut self.txn)?.next_locations(changes.len());
         if !self.copy.is_done() {
             self.query_key_order(&changes).await?;
             (changes, places) = if open_txn(&mut self.txn)?.details.is_none() {

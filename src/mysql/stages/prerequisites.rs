@@ -22,7 +22,7 @@ use crate::mysql::{credentials, preflight};
 ///
 /// # Errors
 /// Same as `source`, or the database is unreachable from this peer.
-pub(crate) async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
+pub(crate) async fn precheck_source(spec: &JobSpec) -> Result<(), FlowError> {
     credentials::permit(spec, Task::Source)?;
     let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
     let examined = source(&mut session, spec).await;
@@ -71,5 +71,5 @@ pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
 /// # Errors
 /// `Refused` with all faults.
 pub(crate) async fn source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
-    refuse(&preflight::examine_source(session, spec).await?, Severity::Fail)
+    refuse(&preflight::precheck_source(session, spec).await?, Severity::Fail)
 }

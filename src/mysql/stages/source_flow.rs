@@ -38,7 +38,7 @@ use crate::mysql::schema::cascades;
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session::{self, check_server};
-use crate::mysql::stages::change_reader::{ChangeReader, QuietSource};
+use crate::mysql::stages::change_reader::{ChangeReader, IdleSource};
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::image_minimizer::ImageMinimizer;
 use crate::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveView};
@@ -66,7 +66,7 @@ const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wall clock as RFC 3339 text, for error reports only.
-pub type WallText = Arc<dyn Fn() -> String + Send + Sync>;
+pub type TimestampFn = Arc<dyn Fn() -> String + Send + Sync>;
 
 pub struct SourceArgs {
     pub job: JobId,
@@ -90,7 +90,7 @@ pub struct SourceArgs {
     pub spill: SpillFolder,
     /// This peer's relay log; `None` if the job has none.
     pub relay: Option<RelayLog>,
-    pub wall: WallText,
+    pub wall: TimestampFn,
     pub status: watch::Sender<SourceStatus>,
 }
 
@@ -182,7 +182,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
 /// Sends the error to the sink after the items that are already queued, and waits for the sender to finish.
 async fn report_failure(
     error: &FlowError,
-    wall: &WallText,
+    wall: &TimestampFn,
     out: ByteSender<Outgoing>,
     sender: &mut JoinSet<Result<(), FlowError>>,
 ) {
@@ -368,7 +368,7 @@ impl SourceStages {
         let mut reading = JoinSet::new();
         let pump = Pump::new(ReaderSeries::new(&self.task), self.spill.clone(), events_out);
         if endpoint.ignores_binlog {
-            reading.spawn(read_changes(QuietSource::new(COPY_HEARTBEAT), pump));
+            reading.spawn(read_changes(IdleSource::new(COPY_HEARTBEAT), pump));
         } else {
             reading.spawn(read_changes(self.open_reader(start, scope).await?, pump));
         }

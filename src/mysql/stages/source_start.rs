@@ -268,12 +268,12 @@ async fn begin(
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
     let (executed, tables) = match &spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => {
-            let found = definitions_now(session, spec, is_copied, tables_read).await?;
+            let found = current_definitions(session, spec, is_copied, tables_read).await?;
             (found.executed, found.tables)
         }
         given => {
             let prepared = prepared_start::await_none(session).await?;
-            let set = given_start(session, spec, given, &source.reader).await?;
+            let set = explicit_start(session, spec, given, &source.reader).await?;
             (set.subtract(&prepared), tables::resolved(session, spec).await?)
         }
     };
@@ -318,7 +318,7 @@ async fn begin(
 /// Returns the initial GTID set `G0` and the table definitions as of `G0`. The definitions reflect all earlier schema changes,
 /// and later changes arrive in the stream. A job without a copy first waits for prepared XA transactions to end, and excludes
 /// from `G0` any that stay prepared.
-async fn definitions_now(
+async fn current_definitions(
     session: &mut Session,
     spec: &JobSpec,
     is_copied: bool,
@@ -348,7 +348,7 @@ async fn definitions_now(
 
 /// Returns the start position that the job specifies. The server must have executed it, and must still have the binlog after
 /// it.
-async fn given_start(
+async fn explicit_start(
     session: &mut Session,
     spec: &JobSpec,
     start: &StartPoint,

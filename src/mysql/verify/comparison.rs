@@ -99,7 +99,7 @@ pub(crate) type GetApplied = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 
 /// Returns whether the job has started to copy a table again since the comparison began. The two sides need not be equal during
 /// that copy.
-pub(crate) type IsCopiedAgain = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
+pub(crate) type IsRecopied = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct DifferingRow {
@@ -148,7 +148,7 @@ pub(crate) struct VerifyArgs {
     pub digesters: DigesterPool,
     pub ask_source: QuerySource,
     pub applied: GetApplied,
-    pub is_copied_again: IsCopiedAgain,
+    pub is_copied_again: IsRecopied,
     /// Callback that describes and repairs differing rows.
     pub settle: RowHandler,
     /// The results so far, and the position at which to resume.

@@ -242,7 +242,7 @@ impl RowDigester {
                 Selected::Rows(rows) => break Some(rows),
                 Selected::TooLarge => break None,
                 Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_DELAY).await,
-                Selected::Discarded | Selected::Ended => return Err(self.yielded_too_long()),
+                Selected::Discarded | Selected::Ended => return Err(self.yield_timeout()),
             }
         };
         // Check the size again, because the read always returns at least one row, even if that row exceeds the limit.
@@ -323,7 +323,7 @@ impl RowDigester {
         }
     }
 
-    fn yielded_too_long(&self) -> Error {
+    fn yield_timeout(&self) -> Error {
         Error::timed_out(
             self.reader.address(),
             "a verify query, which repeatedly yielded to other sessions that use the table",
@@ -341,7 +341,7 @@ impl RowDigester {
                 Ok(Some(rows)) => return Ok(rows),
                 Ok(None) if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
-                Ok(None) => return Err(self.yielded_too_long()),
+                Ok(None) => return Err(self.yield_timeout()),
                 Err(error) => return Err(error),
             }
         }

@@ -25,7 +25,7 @@ use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
 use peer::commands::placement::{PlacementSummaryView, PlacementView};
 use peer::commands::target::TargetView;
-use peer::commands::{AnswerFuture, Command, CommandAnswer, CommandRunner};
+use peer::commands::{Command, CommandResponse, CommandRunner, ResponseFuture};
 use peer::config::job::parse_job;
 use peer::config::job_set::parse_settings;
 use peer::core::access::audit::AuditEntry;
@@ -262,7 +262,7 @@ fn planned(text: &str) -> PlanView {
 }
 
 impl CommandRunner for ScriptedCluster {
-    fn run(&self, _: &Caller, command: Command) -> AnswerFuture<'_> {
+    fn run(&self, _: &Caller, command: Command) -> ResponseFuture<'_> {
         Box::pin(async move {
             if !self.command_time.is_zero() {
                 tokio::time::sleep(self.command_time).await;
@@ -297,54 +297,54 @@ impl CommandRunner for ScriptedCluster {
 }
 
 impl ScriptedCluster {
-    fn answer(&self, command: Command) -> Result<CommandAnswer, CommandError> {
+    fn answer(&self, command: Command) -> Result<CommandResponse, CommandError> {
         Ok(match command {
-            Command::Members(_) => CommandAnswer::Members(members()),
-            Command::Jobs(_) => CommandAnswer::Jobs(jobs()),
+            Command::Members(_) => CommandResponse::Members(members()),
+            Command::Jobs(_) => CommandResponse::Jobs(jobs()),
             Command::Overview(_) | Command::Show(_) => {
                 return Err(CommandError::not_ready("`overview`", "it is not scripted"));
             }
-            Command::Status(status) => CommandAnswer::Status(known(&status.job, self.status())?),
-            Command::Submit(submit) => CommandAnswer::Submit(submitted(&submit)?),
+            Command::Status(status) => CommandResponse::Status(known(&status.job, self.status())?),
+            Command::Submit(submit) => CommandResponse::Submit(submitted(&submit)?),
             Command::Set(set) => {
                 parse_settings(&set.settings).map_err(CommandError::invalid)?;
-                CommandAnswer::Set(known(&set.job, next_version())?)
+                CommandResponse::Set(known(&set.job, next_version())?)
             }
-            Command::Revert(revert) => CommandAnswer::Revert(known(&revert.job, next_version())?),
-            Command::Resync(resync) => CommandAnswer::Resync(known(&resync.job, next_version())?),
-            Command::History(history) => CommandAnswer::History(known(&history.job, history_of_orders())?),
-            Command::Conflicts(conflicts) => CommandAnswer::Conflicts(known(&conflicts.job, conflicts_of_orders())?),
-            Command::Verify(verify) => CommandAnswer::Verify(known(
+            Command::Revert(revert) => CommandResponse::Revert(known(&revert.job, next_version())?),
+            Command::Resync(resync) => CommandResponse::Resync(known(&resync.job, next_version())?),
+            Command::History(history) => CommandResponse::History(known(&history.job, history_of_orders())?),
+            Command::Conflicts(conflicts) => CommandResponse::Conflicts(known(&conflicts.job, conflicts_of_orders())?),
+            Command::Verify(verify) => CommandResponse::Verify(known(
                 &verify.job,
                 VerifyView {
                     name: "orders".to_owned(),
                     report: None,
                 },
             )?),
-            Command::Plan(plan) => CommandAnswer::Plan(planned(&readable(&plan.file)?.text)),
-            Command::Check(check) => CommandAnswer::Check(CheckView {
+            Command::Plan(plan) => CommandResponse::Plan(planned(&readable(&plan.file)?.text)),
+            Command::Check(check) => CommandResponse::Check(CheckView {
                 all: check.all,
                 ..checked(&readable(&check.file)?.text)
             }),
-            Command::Grants(grants) => CommandAnswer::Grants(granted(&grants.job)?),
-            Command::Pause(pause) => CommandAnswer::Pause(change(&pause.job, "pause", Some(Desired::Pause))?),
-            Command::Resume(resume) => CommandAnswer::Resume(change(&resume.job, "resume", Some(Desired::Run))?),
-            Command::Restart(restart) => CommandAnswer::Restart(change(&restart.job, "restart", Some(Desired::Run))?),
-            Command::Resolve(resolve) => CommandAnswer::Resolve(change(&resolve.job, "resolve", None)?),
-            Command::Skip(skip) => CommandAnswer::Skip(change(&skip.job, "skip", None)?),
-            Command::Stop(stop) => CommandAnswer::Stop(ChangeView {
+            Command::Grants(grants) => CommandResponse::Grants(granted(&grants.job)?),
+            Command::Pause(pause) => CommandResponse::Pause(change(&pause.job, "pause", Some(Desired::Pause))?),
+            Command::Resume(resume) => CommandResponse::Resume(change(&resume.job, "resume", Some(Desired::Run))?),
+            Command::Restart(restart) => CommandResponse::Restart(change(&restart.job, "restart", Some(Desired::Run))?),
+            Command::Resolve(resolve) => CommandResponse::Resolve(change(&resolve.job, "resolve", None)?),
+            Command::Skip(skip) => CommandResponse::Skip(change(&skip.job, "skip", None)?),
+            Command::Stop(stop) => CommandResponse::Stop(ChangeView {
                 target: stop.fence.then(|| target(false)),
                 ..change(&stop.job, "stop", Some(Desired::Stop))?
             }),
-            Command::Purge(purge) => CommandAnswer::Purge(ChangeView {
+            Command::Purge(purge) => CommandResponse::Purge(ChangeView {
                 target: purge.target.then(|| target(true)),
                 ..change(&purge.job, "purge", None)?
             }),
-            Command::Drain(drain) => CommandAnswer::Drain(peer_change(&drain.peer, "drain")?),
-            Command::Undrain(undrain) => CommandAnswer::Undrain(peer_change(&undrain.peer, "undrain")?),
+            Command::Drain(drain) => CommandResponse::Drain(peer_change(&drain.peer, "drain")?),
+            Command::Undrain(undrain) => CommandResponse::Undrain(peer_change(&undrain.peer, "undrain")?),
             Command::Leave(leave) => {
                 let action = if leave.restart { "leave_for_restart" } else { "leave" };
-                CommandAnswer::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
+                CommandResponse::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
             }
             Command::Wait(_) | Command::Move(_) | Command::Switch(_) | Command::Group(_) | Command::Elect(_) => {
                 return Err(CommandError::not_ready("`wait`", "it is not scripted"));
@@ -352,15 +352,15 @@ impl ScriptedCluster {
             Command::Alerts(_) | Command::Log(_) | Command::Snapshot(_) => {
                 return Err(CommandError::not_ready("`alerts`", "it is not scripted"));
             }
-            Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
-            Command::Forget(forget) => CommandAnswer::Forget(peer_change(&forget.peer, "forget")?),
-            Command::Explain(explain) => CommandAnswer::Explain(ExplainView::new(&explain.code)?),
-            Command::Token(_) => CommandAnswer::Token(TokensView::default()),
-            Command::Audit(_) => CommandAnswer::Audit(AuditView {
+            Command::Revoke(_) => CommandResponse::Revoke(Default::default()),
+            Command::Forget(forget) => CommandResponse::Forget(peer_change(&forget.peer, "forget")?),
+            Command::Explain(explain) => CommandResponse::Explain(ExplainView::new(&explain.code)?),
+            Command::Token(_) => CommandResponse::Token(TokensView::default()),
+            Command::Audit(_) => CommandResponse::Audit(AuditView {
                 entries: self.audit.lock().unwrap().clone(),
                 silent: Vec::new(),
             }),
-            Command::Version(_) => CommandAnswer::Version(VersionView {
+            Command::Version(_) => CommandResponse::Version(VersionView {
                 version: "0.1.0".to_owned(),
                 name: Some("sh-1".to_owned()),
                 id: Some("id-of-sh-1".to_owned()),

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_owner_writes_nothing_after_a_takeover() {
+    fn paused_owner_cannot_write_after_takeover() {
         let mut model = FenceModel::default();
         let old = model.acquire(&node("a"), Epoch(0));
         model.commit(old.epoch, Seq(1)).expect("holds the fence");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_whose_predecessor_is_missing_is_refused() {
+    fn out_of_sequence_group_is_rejected() {
         let mut model = FenceModel::default();
         let owner = model.acquire(&node("a"), Epoch(0));
         let error = model.commit(owner.epoch, Seq(2));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_larger_than_any_claim_ever_seen() {
+    fn new_epoch_exceeds_all_seen_claims() {
         assert_eq!(FenceModel::default().acquire(&node("a"), Epoch(41)).epoch, Epoch(42));
     }
 }

@@ -131,7 +131,7 @@ impl ConflictState {
         self.is_paired
     }
 
-    pub(crate) fn set_conflict_order(&mut self, order: Option<ResolveRequest>) {
+    pub(crate) fn set_resolve_request(&mut self, order: Option<ResolveRequest>) {
         self.resolve_request = order;
     }
 

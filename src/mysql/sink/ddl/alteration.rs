@@ -204,7 +204,7 @@ async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) 
         || at.has_loop_guard
         || has_filter
         || table.state.is_staged
-        || !DdlContext::has_source_form(table)
+        || !DdlContext::has_source_layout(table)
     {
         return Ok(false);
     }
@@ -280,7 +280,7 @@ impl SourceChange {
             }
         );
         if is_numbered || before.key.is_none() || before.key_names() != self.after.key_names() {
-            return Err(at.archive_at_risk(before, "the keys of the rows change"));
+            return Err(at.archive_risk_error(before, "the keys of the rows change"));
         }
         let is_reused = |name: &&String| self.after.columns.iter().any(|column| is_same(&column.name, name));
         match self
@@ -290,7 +290,7 @@ impl SourceChange {
             .find(is_reused)
             .filter(|_| matches!(step, DdlStep::Swap { .. }))
         {
-            Some(name) => Err(at.archive_at_risk(
+            Some(name) => Err(at.archive_risk_error(
                 before,
                 &format!("the binary log does not show where the values of `{name}` come from"),
             )),
@@ -312,9 +312,9 @@ impl SourceChange {
             return Ok(None);
         }
         let is_swap = matches!(step, DdlStep::Swap { .. });
-        let has_source_form =
-            others.is_empty() && DdlContext::has_source_form(before) && DdlContext::has_source_form(&self.after);
-        if !is_swap && (has_source_form || self.columns.is_partition_work) {
+        let has_source_layout =
+            others.is_empty() && DdlContext::has_source_layout(before) && DdlContext::has_source_layout(&self.after);
+        if !is_swap && (has_source_layout || self.columns.is_partition_work) {
             let statement = at.source_statement(&at.chosen(&before.name)?);
             return statement.map(Some).ok_or_else(|| {
                 at.refused(

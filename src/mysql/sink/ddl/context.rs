@@ -92,7 +92,7 @@ impl DdlContext {
 
     /// Whether the source's statements can run on the target table. They can if the table name, the columns and the foreign keys
     /// are the same on both sides.
-    pub(super) fn has_source_form(table: &TableSchema) -> bool {
+    pub(super) fn has_source_layout(table: &TableSchema) -> bool {
         table.map.as_ref().is_none_or(|map| {
             map.to.table == table.name.table && map.columns.is_empty() && foreign_key::parents(table).len() == map.parents.len()
         })
@@ -230,7 +230,7 @@ impl DdlContext {
     }
 
     /// Returns the error raised when the source replaces the contents of a table whose deleted rows are kept on the target.
-    pub(super) fn archive_at_risk(&self, table: &TableSchema, reason: &str) -> Error {
+    pub(super) fn archive_risk_error(&self, table: &TableSchema, reason: &str) -> Error {
         let target = table.target_name();
         Error::NotReplicable {
             gtid: self.ddl.gtid.to_string(),
@@ -247,7 +247,7 @@ impl DdlContext {
     }
 
     /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.
-    pub(super) fn name_is_taken(&self, target: &TableName) -> Error {
+    pub(super) fn name_conflict(&self, target: &TableName) -> Error {
         Error::Unsuitable {
             object: format!("table {target} on the target"),
             found: redactable!("existing rows when the source ran `{}`", self.ddl.excerpt()),

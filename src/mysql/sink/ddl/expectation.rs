@@ -58,14 +58,14 @@ pub(super) async fn predict(
 ) -> Result<DdlExpectation, Error> {
     let present = before.on_target();
     let now = definition(session, &present.name).await?;
-    let hash_now = hash(&now);
-    let lines = if needs_effect(attempt, &hash_now) {
+    let current_hash = hash(&now);
+    let lines = if needs_effect(attempt, &current_hash) {
         before_and_after(session, at, before, after).await?
     } else {
         None
     };
-    let shows = |(old, new): &(String, String)| difference::shows_effect(old, new, &now);
-    let verdict = verdict(attempt, &hash_now, lines.as_ref().is_some_and(shows));
+    let shows = |(old, new): &(String, String)| difference::reflects_change(old, new, &now);
+    let verdict = verdict(attempt, &current_hash, lines.as_ref().is_some_and(shows));
     let after = match (verdict, attempt) {
         (TakeoverDecision::Unclear, _) => return Err(unclear(&at.ddl, &present.name, &now, lines.map(|(_, after)| after))),
         (_, Attempt::Begun { after, .. }) => after.clone(),
@@ -80,7 +80,7 @@ pub(super) async fn predict(
     };
     Ok(DdlExpectation {
         verdict,
-        before: hash_now,
+        before: current_hash,
         after,
     })
 }
@@ -111,7 +111,7 @@ pub(super) async fn predict_exchange(
 
 /// Returns a hash of the current definition of the target table that the statement alters. The hash is empty if the statement
 /// alters no table.
-pub(super) async fn hash_now(session: &mut Session, at: &DdlContext) -> Result<String, Error> {
+pub(super) async fn current_hash(session: &mut Session, at: &DdlContext) -> Result<String, Error> {
     let Some(step) = at
         .ddl
         .steps

@@ -76,7 +76,7 @@ impl DdlRun {
             // Ignore an unfinished journal entry if progress already includes its transaction. This happens when the affected
             // table was copied again in the meantime.
             Some(intent) if !intent.gtid.parse().is_ok_and(|gtid| progress.executed.contains(&gtid)) => {
-                return Err(other_intent(&intent, ddl));
+                return Err(intent_mismatch(&intent, ddl));
             }
             _ => (Seq(0), Attempt::None),
         };
@@ -147,7 +147,7 @@ impl DdlRun {
     /// Records in the journal that the job is waiting for an operator at this change, unless that is already recorded.
     async fn record_pause(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if !matches!(self.attempt, Attempt::Asked { .. }) {
-            let before = expectation::hash_now(&mut self.session, &self.at).await?;
+            let before = expectation::current_hash(&mut self.session, &self.at).await?;
             write_intent(
                 &self.at.ddl,
                 &Attempt::Asked {
@@ -398,7 +398,7 @@ fn approval_required(ddl: &Ddl) -> Error {
     }
 }
 
-fn other_intent(intent: &Intent, ddl: &Ddl) -> Error {
+fn intent_mismatch(intent: &Intent, ddl: &Ddl) -> Error {
     Error::Unsuitable {
         object: "the journal of schema changes on the target".into(),
         found: intent

@@ -182,7 +182,7 @@ async fn copied_again(
     let old_rows = if is_archive && is_fit && table.key.is_some() {
         OldRows::Merged
     } else if is_archive {
-        return Err(endangered_archive(known));
+        return Err(archive_loss_error(known));
     } else if !is_fit || known.state.is_staged || has_other_definition && is_as_made {
         OldRows::Dropped
     } else {
@@ -200,7 +200,7 @@ async fn copied_again(
     })
 }
 
-fn endangered_archive(table: &TableSchema) -> Error {
+fn archive_loss_error(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: format!("table {} on the target", table.target_name()),
         found: "rows that the source has deleted; they cannot be merged with the new copy, because the table has no key or has \

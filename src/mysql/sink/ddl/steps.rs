@@ -154,16 +154,16 @@ impl Steps<'_> {
             copy = Some(if keeps_rows { OldRows::Merged } else { OldRows::Emptied });
         }
         if after.columns != before.columns {
-            warn_of_zoned_columns(&after);
+            warn_zoned_columns(&after);
         }
         let outcome = &mut self.at.outcome;
         outcome.put(after);
         outcome.follow_columns(name, &self.at.ddl);
-        outcome.outdate_ghosts(name);
+        outcome.invalidate_ghosts(name);
         if let DdlStep::Swap { ghost, .. } = step {
             outcome.forget_ghost(ghost);
         }
-        copy.into_iter().for_each(|old_rows| outcome.copy_again(name, old_rows));
+        copy.into_iter().for_each(|old_rows| outcome.schedule_recopy(name, old_rows));
         Ok(())
     }
 
@@ -172,8 +172,11 @@ impl Steps<'_> {
         self.at.protected.check_writable(&chosen.to).map_err(Error::unsuitable)?;
         let others = self.at.other_writers(self.session, name, &chosen.to).await?;
         let is_alone = others.is_empty() && chosen.rule.as_ref().is_none_or(|rule| !rule.merge);
-        let is_mirror =
-            self.applies() && is_alone && like.is_none() && chosen.has_source_form() && chosen.mapping() == RowMapping::default();
+        let is_mirror = self.applies()
+            && is_alone
+            && like.is_none()
+            && chosen.has_source_layout()
+            && chosen.mapping() == RowMapping::default();
         let table = if is_mirror && let Some(statement) = self.at.source_statement(&chosen) {
             self.free_name(&chosen.to, self.at.ddl.schema_collation.clone()).await?;
             ddl_session::run_as(self.session, &statement.text, &statement.session).await?;
@@ -196,7 +199,7 @@ impl Steps<'_> {
             }
             table
         };
-        warn_of_zoned_columns(&table);
+        warn_zoned_columns(&table);
         self.at.outcome.put(table);
         Ok(())
     }
@@ -213,7 +216,7 @@ impl Steps<'_> {
     async fn free_name(&mut self, name: &TableName, collation: Option<String>) -> Result<(), Error> {
         if table_exists(self.session, name).await? {
             if create::has_rows(self.session, name).await? {
-                return Err(self.at.name_is_taken(name));
+                return Err(self.at.name_conflict(name));
             }
             create::drop_table(self.session, &self.at.meta, name).await?;
         }
@@ -236,7 +239,7 @@ impl Steps<'_> {
         self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
         if !self.applies() {
             self.at.outcome.put(by.table.clone());
-            self.at.outcome.outdate_ghosts(name);
+            self.at.outcome.invalidate_ghosts(name);
             return Ok(());
         }
         let old_rows = match self.at.outcome.table(name) {
@@ -245,7 +248,7 @@ impl Steps<'_> {
                 if by.table.key.is_none() || !differences.is_empty() {
                     return Err(self
                         .at
-                        .archive_at_risk(known, &format!("the target table has {}", differences.join(", "))));
+                        .archive_risk_error(known, &format!("the target table has {}", differences.join(", "))));
                 }
                 OldRows::Merged
             }
@@ -271,19 +274,19 @@ impl Steps<'_> {
             self.execute(&table, statement).await?;
         }
         for name in step.tables() {
-            self.at.outcome.outdate_ghosts(name);
+            self.at.outcome.invalidate_ghosts(name);
             if statement.is_none() && self.applies() {
                 let table = self.at.known(name)?;
                 self.at.require_sole_writer(self.session, table).await?;
                 if table.is_archive() && table.key.is_none() {
-                    return Err(self.at.archive_at_risk(table, "the table has no key"));
+                    return Err(self.at.archive_risk_error(table, "the table has no key"));
                 }
                 let old_rows = if table.is_archive() {
                     OldRows::Merged
                 } else {
                     OldRows::Emptied
                 };
-                self.at.outcome.copy_again(name, old_rows);
+                self.at.outcome.schedule_recopy(name, old_rows);
             }
         }
         Ok(())
@@ -401,7 +404,7 @@ impl Steps<'_> {
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
             if table.is_archive() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
-                return Err(self.at.archive_at_risk(
+                return Err(self.at.archive_risk_error(
                     table,
                     "the source table no longer exists, so there is no new copy to merge with these \
                         rows",
@@ -424,7 +427,7 @@ impl Steps<'_> {
     }
 
     async fn truncate(&mut self, name: &TableName) -> Result<(), Error> {
-        self.at.outcome.outdate_ghosts(name);
+        self.at.outcome.invalidate_ghosts(name);
         if !self.applies() {
             return Ok(());
         }
@@ -472,7 +475,7 @@ impl Steps<'_> {
 }
 
 /// Warns about generated columns that depend on the time zone. `peer check` gives the same warning for a job's initial tables.
-fn warn_of_zoned_columns(table: &TableSchema) {
+fn warn_zoned_columns(table: &TableSchema) {
     let table = table.on_target();
     let zoned = definition::dependent_expressions(&table.create_sql, &create::zoned_columns(&table.columns));
     for column in zoned.iter().filter(|found| !found.is_check) {

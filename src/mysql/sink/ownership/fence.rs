@@ -13,7 +13,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
-use crate::mysql::sink::ownership::registered_session::{ClearWait, explain_blocked_commit, kill_older};
+use crate::mysql::sink::ownership::registered_session::{KillWait, explain_blocked_commit, kill_older};
 
 /// False in a build with `--cfg peer_no_fence`, in which an older owner is neither killed nor rejected. `scripts/faults no-fence`
 /// uses such a build to prove that its checks detect the faults that the fence prevents.
@@ -38,7 +38,7 @@ pub(crate) async fn acquire(session: &mut Session, meta: &Meta, request: &Acquir
     let Some(epoch) = bump(session, meta, request).await? else {
         return Err(acquire_error(session, meta, request).await?);
     };
-    if let Err(error) = kill_older(session, meta, &request.job, epoch, ClearWait::UntilGone).await {
+    if let Err(error) = kill_older(session, meta, &request.job, epoch, KillWait::UntilGone).await {
         // Release the fence. Otherwise the next owner would conclude that the job had crashed this peer.
         drop(release(session, meta, &request.job, epoch, None).await);
         return Err(error);
@@ -166,7 +166,7 @@ async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
         match outcome {
             Err(error) if error.is_lock_conflict() && tries < BUMP_ATTEMPTS => {
                 explain_blocked_commit(session, meta, job).await?;
-                kill_older(session, meta, job, Epoch(u64::MAX), ClearWait::KillOnly).await?;
+                kill_older(session, meta, job, Epoch(u64::MAX), KillWait::KillOnly).await?;
             }
             outcome => return outcome,
         }
@@ -281,6 +281,6 @@ pub(super) async fn replace_owner(
     );
     let bumped = bump_with(session, meta, job, &sql).await?;
     let epoch = bumped.ok_or_else(|| session.unexpected("a different fence row", "the row read a moment ago"))?;
-    kill_older(session, meta, job, epoch, ClearWait::UntilGone).await?;
+    kill_older(session, meta, job, epoch, KillWait::UntilGone).await?;
     Ok(epoch)
 }

@@ -71,7 +71,7 @@ fn lock_name(job: &JobId, epoch: Epoch, conn_id: u32) -> String {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ClearWait {
+pub(crate) enum KillWait {
     KillOnly,
     /// Kill the sessions, and wait until they have rolled back.
     UntilGone,
@@ -83,7 +83,7 @@ pub(super) async fn kill_older(
     meta: &Meta,
     job: &JobId,
     epoch: Epoch,
-    wait: ClearWait,
+    wait: KillWait,
 ) -> Result<(), Error> {
     let deadline = Instant::now() + CLEAR_TIMEOUT;
     loop {
@@ -92,7 +92,7 @@ pub(super) async fn kill_older(
         for conn_id in &alive {
             kill(session, *conn_id).await?;
         }
-        if wait == ClearWait::KillOnly {
+        if wait == KillWait::KillOnly {
             return Ok(());
         }
         if alive.is_empty() {

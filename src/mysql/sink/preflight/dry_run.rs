@@ -67,7 +67,7 @@ pub(super) async fn check(
             findings.extend(findings_of(&answers, &schemas, missing.len()));
         }
         Err(error) if error.is_connection_gone() => return Err(error),
-        Err(error) => findings.push(not_tried(&error, spec, grants)),
+        Err(error) => findings.push(dry_run_skipped(&error, spec, grants)),
     }
     Ok(findings)
 }
@@ -123,7 +123,7 @@ fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
     )
 }
 
-fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
+fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
     let schema = shadow_schema(spec.sink.meta_schema());
     let fix = match error {
         Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants).into(),

@@ -1,7 +1,7 @@
 //! The prerequisites of a job on a MySQL target, each with its fix (`peer check`).
 //!
 //! The checks of the source and the checks common to both sides are in `mysql::preflight`. A sink repeats the checks in
-//! `examine_target` when it starts.
+//! `precheck_target` when it starts.
 
 mod dry_run;
 mod target_server;
@@ -55,7 +55,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
         .copied()
         .chain(source.and_then(|source| source.deep_cascade.as_ref()));
     credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
-    let grants = target_essentials(&mut session, spec, sink, &tables, &mut report.findings).await?;
+    let grants = check_target_basics(&mut session, spec, sink, &tables, &mut report.findings).await?;
     target_details(&mut session, &grants, &tables, &mut report.findings).await?;
     report
         .findings
@@ -93,18 +93,18 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
 ///
 /// # Errors
 /// Same as `check_target`.
-pub async fn examine_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
+pub async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()
     } else {
         Vec::new()
     };
-    target_essentials(session, spec, sink, &tables, &mut findings).await?;
+    check_target_basics(session, spec, sink, &tables, &mut findings).await?;
     Ok(findings)
 }
 
-async fn target_essentials(
+async fn check_target_basics(
     session: &mut Session,
     spec: &JobSpec,
     sink: &MysqlSink,

@@ -21,7 +21,7 @@ use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::require_innodb;
-use crate::mysql::suggested_sql::move_aside;
+use crate::mysql::suggested_sql::rename_to_backup;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
 const COUNTED_ROWS_MAX: u64 = 1_000_000;
@@ -93,7 +93,7 @@ async fn check_table(
         }
         Err(error) => return Err(error),
     };
-    let needed = inspect::needed_columns(session, name).await?;
+    let needed = inspect::required_columns(session, name).await?;
     let different = schemas
         .first()
         .map(|schema| differences(table, schema, &needed))
@@ -107,7 +107,7 @@ async fn check_table(
         )
         .await;
     }
-    let away = move_aside(name);
+    let away = rename_to_backup(name);
     if !different.is_empty() {
         return Ok(Finding::fail(
             ErrorCode::TargetTable,
@@ -173,7 +173,7 @@ async fn data_loss_warning(session: &mut Session, name: &TableName, object: Stri
         }
     };
     let found = format!("{rows} existing rows: {consequence} (existing_table)");
-    let fix = format!("first save any rows that you need: {}", move_aside(name));
+    let fix = format!("first save any rows that you need: {}", rename_to_backup(name));
     let expected = "only rows that are no longer needed";
     Ok(Finding::warn(ErrorCode::TargetTable, object, found, expected, fix))
 }

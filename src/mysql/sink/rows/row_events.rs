@@ -175,7 +175,7 @@ impl RowEvents {
 
     /// Returns a copy of this converter that uses events only where SQL would give a different result. Used after the server has
     /// refused events.
-    pub(crate) fn only_where_necessary(&self) -> Self {
+    pub(crate) fn only_if_required(&self) -> Self {
         Self {
             usage: self.usage.min(Usage::Necessary),
             ..self.clone()
@@ -187,7 +187,7 @@ impl RowEvents {
     }
 
     /// Returns whether all changes should be sent as events, however few there are.
-    pub(crate) fn are_necessary(&self) -> bool {
+    pub(crate) fn are_required(&self) -> bool {
         self.usage >= Usage::Necessary && self.has_expressions
     }
 
@@ -295,9 +295,9 @@ impl RowEvents {
         match table.schema.key {
             _ if is_partial && self.json_changes(change).is_ok_and(|found| found.is_some()) => false,
             // When looking up a row for an event, the server would not distinguish 1.0 from 1 inside a JSON document.
-            None => self.are_necessary() && (matches!(change, Change::Insert { .. }) || !has_json()),
+            None => self.are_required() && (matches!(change, Change::Insert { .. }) || !has_json()),
             // SQL is faster if each before image must be checked, because an event cannot share a packet with the check.
-            Some(_) => self.are_necessary() || (check == RowCheck::Key && !is_partial),
+            Some(_) => self.are_required() || (check == RowCheck::Key && !is_partial),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::core::table::schema::{ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
-use crate::mysql::sink::rows::statement_template::{RowForm, StatementTemplate, delete_template, lock_template, with_ignore};
+use crate::mysql::sink::rows::statement_template::{RowSyntax, StatementTemplate, delete_template, lock_template, with_ignore};
 use crate::mysql::sink::rows::{json_literal, literal};
 
 mod in_order;
@@ -123,7 +123,7 @@ impl TableSql {
             separator: ",",
             tail: String::new(),
             count: 1,
-            row: RowForm::Whole,
+            row: RowSyntax::Whole,
         };
         let update = StatementTemplate {
             operation: "update",
@@ -394,8 +394,8 @@ impl TableSql {
         let mut key = None;
         let mut was_ignored = false;
         let rows_max = match form.row {
-            RowForm::Whole | RowForm::Key => limits.rows,
-            RowForm::KeyCondition | RowForm::Image => limits.rows.min(DISJUNCTS_MAX),
+            RowSyntax::Whole | RowSyntax::Key => limits.rows,
+            RowSyntax::KeyCondition | RowSyntax::Image => limits.rows.min(DISJUNCTS_MAX),
         };
         let mut close = |sql: &mut String, in_statement: &mut usize, key: Option<String>| {
             if *in_statement > 0 {
@@ -412,13 +412,13 @@ impl TableSql {
         };
         for row in rows {
             let text = match form.row {
-                RowForm::Whole => self.tuple(row, &self.written)?,
-                RowForm::Key => self.tuple(row, self.key_columns())?,
-                RowForm::KeyCondition => self.key_condition(row)?,
+                RowSyntax::Whole => self.tuple(row, &self.written)?,
+                RowSyntax::Key => self.tuple(row, self.key_columns())?,
+                RowSyntax::KeyCondition => self.key_condition(row)?,
                 // Include the key condition, so that the server finds the row through the index.
-                RowForm::Image => format!("({} AND {})", self.key_condition(row)?, self.exact_condition(row)?),
+                RowSyntax::Image => format!("({} AND {})", self.key_condition(row)?, self.exact_condition(row)?),
             };
-            let is_ignored = matches!(form.row, RowForm::Whole) && self.has_empty_enum(row)?;
+            let is_ignored = matches!(form.row, RowSyntax::Whole) && self.has_empty_enum(row)?;
             let is_full = in_statement >= rows_max || sql.len() + text.len() + form.tail.len() > limits.bytes;
             if is_full || is_ignored != was_ignored {
                 close(&mut sql, &mut in_statement, key.take());

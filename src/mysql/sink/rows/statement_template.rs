@@ -14,11 +14,11 @@ pub(crate) struct StatementTemplate {
     pub(crate) tail: String,
     /// Number of affected rows that the server reports for each row of the statement.
     pub(crate) count: u64,
-    pub(crate) row: RowForm,
+    pub(crate) row: RowSyntax,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RowForm {
+pub(crate) enum RowSyntax {
     /// All columns that are written: `(1,'a')`.
     Whole,
     Key,
@@ -49,7 +49,7 @@ pub(super) fn lock_template(table: &TableSchema, name: &str, key_list: &str, che
             head: format!("{} ", on_index(table, &verb)),
             separator: " OR ",
             tail: String::new(),
-            row: RowForm::Image,
+            row: RowSyntax::Image,
             ..by_key
         },
     }
@@ -67,9 +67,9 @@ fn by_key(table: &TableSchema, operation: &'static str, verb: &str, key_list: &s
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
     let from = on_index(table, verb);
     let (head, separator, tail, row) = if key_columns.iter().any(is_by_number) {
-        (format!("{from} "), " OR ", "", RowForm::KeyCondition)
+        (format!("{from} "), " OR ", "", RowSyntax::KeyCondition)
     } else {
-        (format!("{from} ({key_list}) IN ("), ",", ")", RowForm::Key)
+        (format!("{from} ({key_list}) IN ("), ",", ")", RowSyntax::Key)
     };
     StatementTemplate {
         operation,

@@ -20,7 +20,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::{counters, ddl_session, foreign_charsets};
 use crate::mysql::source::tables::table_exists;
-use crate::mysql::storage_engine::other_than_innodb;
+use crate::mysql::storage_engine::non_innodb_engine;
 use crate::mysql::{preflight, quote};
 
 /// Error code when the account has no schema-level privilege.
@@ -162,7 +162,7 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
 
 /// Refuses an existing table whose rows would not commit and roll back together with the job's progress.
 pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), Error> {
-    let Some(engine) = other_than_innodb(session, name).await? else {
+    let Some(engine) = non_innodb_engine(session, name).await? else {
         return Ok(());
     };
     Err(Error::Unsuitable {
@@ -301,7 +301,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
     let name = &table.name;
     inspect::show_hidden_keys(session).await?;
     let found = inspect::columns(session, name).await?;
-    let needed = inspect::needed_columns(session, name).await?;
+    let needed = inspect::required_columns(session, name).await?;
     let mut mismatches = compatibility::column_differences(&table.columns, &found, &needed);
     if let Some(key) = &table.key {
         let sql = format!(

@@ -44,7 +44,7 @@ impl BlockingMonitor {
     ///
     /// # Errors
     /// A second connection cannot be opened, so waiting sessions cannot be detected.
-    pub(crate) async fn kill_when_blocking(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
+    pub(crate) async fn kill_if_blocking(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
         loop {
             sleep(PROBE_INTERVAL).await;
             // Take the session out of `self` during the probe. If the probe is cancelled midway, the connection is unusable and

@@ -28,7 +28,7 @@ use crate::mysql::source::binlog::positions::{self, binlog_end};
 use crate::mysql::source::chunks::blocking_monitor::{self, BlockingMonitor};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::session;
-use crate::mysql::storage_engine::other_than_innodb;
+use crate::mysql::storage_engine::non_innodb_engine;
 
 /// Timeout for reading one range. It is an estimate for the worst case, which is the first chunk of a table with wide rows on
 /// slow disks.
@@ -240,7 +240,7 @@ impl ChunkReader {
         let Some(key) = &table.key else {
             return self.read_keyless(table, bytes_max, false).await;
         };
-        if other_than_innodb(&mut self.session, &table.name).await?.is_some() {
+        if non_innodb_engine(&mut self.session, &table.name).await?.is_some() {
             self.await_logged_inserts(table).await?;
         }
         let began = Instant::now();
@@ -284,7 +284,7 @@ impl ChunkReader {
     /// # Errors
     /// Same as `read`, or the server denies the lock. A lock wait that times out is not an error; it returns `Discarded`.
     pub async fn read_keyless(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
-        if other_than_innodb(&mut self.session, &table.name).await?.is_some() {
+        if non_innodb_engine(&mut self.session, &table.name).await?.is_some() {
             return self.read_without_view(table, bytes_max, is_locked).await;
         }
         let began = Instant::now();
@@ -294,7 +294,7 @@ impl ChunkReader {
             };
             high_mark
         } else {
-            self.begin_view().await?;
+            self.begin_read_view().await?;
             self.high_mark().await?
         };
         self.session.execute(HOLDING).await?;
@@ -328,7 +328,7 @@ impl ChunkReader {
     async fn read_without_view(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
         let began = Instant::now();
         let lock = if is_locked {
-            let Some(lock) = self.lock_out_writers(table).await? else {
+            let Some(lock) = self.block_writers(table).await? else {
                 return Ok(ReadOutcome::Discarded);
             };
             Some(lock)
@@ -348,7 +348,7 @@ impl ChunkReader {
             Some(lock) => {
                 let marked = self.begin_view_under_lock(lock.connection_id()).await?;
                 blocking_monitor::kill(&mut self.session, lock.connection_id()).await?;
-                self.end_view().await?;
+                self.end_read_view().await?;
                 marked
             }
             None => (self.high_mark().await?, false),
@@ -373,7 +373,7 @@ impl ChunkReader {
         }
     }
 
-    pub async fn begin_view(&mut self) -> Result<(), Error> {
+    pub async fn begin_read_view(&mut self) -> Result<(), Error> {
         self.session.execute(BEGIN_VIEW).await.map(drop)
     }
 
@@ -399,7 +399,7 @@ impl ChunkReader {
             .await
     }
 
-    pub async fn end_view(&mut self) -> Result<(), Error> {
+    pub async fn end_read_view(&mut self) -> Result<(), Error> {
         self.session.execute("COMMIT").await.map(drop)
     }
 
@@ -443,7 +443,7 @@ impl ChunkReader {
         let outcome = tokio::select! {
             biased;
             outcome = self.session.with_timeout(READ_TIMEOUT, operation, work) => outcome.map(Some),
-            ended = self.blocking_monitor.kill_when_blocking(table, connection) => ended.map(|()| None),
+            ended = self.blocking_monitor.kill_if_blocking(table, connection) => ended.map(|()| None),
         };
         let has_ended = self.blocking_monitor.take_killed();
         match outcome {
@@ -482,7 +482,7 @@ impl ChunkReader {
     /// session is still sleeping after the snapshot was opened, it still holds the lock, and nothing can have been written in
     /// between.
     async fn begin_locked_view(&mut self, table: &TableSchema) -> Result<Option<BinlogPosition>, Error> {
-        let Some(lock) = self.lock_out_writers(table).await? else {
+        let Some(lock) = self.block_writers(table).await? else {
             return Ok(None);
         };
         let (high_mark, is_locked) = self.begin_view_under_lock(lock.connection_id()).await?;
@@ -490,12 +490,12 @@ impl ChunkReader {
         if is_locked {
             return Ok(Some(high_mark));
         }
-        self.end_view().await.map(|()| None)
+        self.end_read_view().await.map(|()| None)
     }
 
     /// Returns a session that holds a read lock on the table and sleeps until `LOCK_MS` have passed. `None` if the lock was not
     /// granted in time.
-    async fn lock_out_writers(&mut self, table: &TableSchema) -> Result<Option<Session>, Error> {
+    async fn block_writers(&mut self, table: &TableSchema) -> Result<Option<Session>, Error> {
         let mut lock = session::connect(&self.spec).await?;
         self.check_same_server(&lock)?;
         lock.set(&["max_execution_time = 0", "max_statement_time = 0", "@asked = SYSDATE(6)"])
