@@ -126,7 +126,7 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
         statement = names.to_owned() + &rest.replacen("PRESERVE ENABLE", "PRESERVE DISABLE", 1);
     }
     if let Some(table) = object.table.as_ref().filter(|_| !creates(object, &statement)) {
-        statement = with_standard_head(&statement, &object.name, &table.table).unwrap_or(statement);
+        statement = normalize_trigger_header(&statement, &object.name, &table.table).unwrap_or(statement);
     }
     let portable = |value: String| value.split(',').filter(|mode| !REMOVED_MODES.contains(mode)).join(",");
     let settings = SETTINGS
@@ -141,7 +141,7 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
 }
 
 /// Rewrites the header of a trigger definition as MySQL 8.0 prints it. MySQL 5.7 keeps the author's original text.
-fn with_standard_head(statement: &str, name: &str, table: &str) -> Option<String> {
+fn normalize_trigger_header(statement: &str, name: &str, table: &str) -> Option<String> {
     static HEAD: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"(?is)^(CREATE DEFINER=`(?:[^`]|``)*`@`(?:[^`]|``)*`).*?\b((?:BEFORE|AFTER))\s+(INSERT|UPDATE|DELETE)\b.*?\bFOR\s+EACH\s+ROW\b";
         Regex::new(pattern).expect("a valid pattern")

@@ -115,7 +115,7 @@ mod tests {
         control.clone_box().into_any().downcast().expect("is ours")
     }
 
-    fn lose(control: &mut dyn Controller) {
+    fn report_loss(control: &mut dyn Controller) {
         let now = Instant::now();
         control.on_congestion_event(now, now, false, u64::from(MTU));
     }
@@ -124,13 +124,13 @@ mod tests {
     fn algorithm_changes_on_live_connection() {
         let mut control = new_controller(Congestion::Cubic);
         let cubic = control.window();
-        lose(&mut *control);
+        report_loss(&mut *control);
         let cut = control.window();
         assert!(cut < cubic, "Cubic gives way at one loss: {cut} after {cubic}");
 
         downcast_control(&*control).choose(Congestion::Capped(10_000_000));
         let capped = control.window();
-        lose(&mut *control);
+        report_loss(&mut *control);
         assert!(capped > cubic, "{capped} after {cubic}");
         assert_eq!(control.window(), capped, "a rate does not give way at one loss");
 

@@ -23,7 +23,7 @@ impl Candidate {
     }
 
     /// Returns when the candidate is in the queue. Its program runs only if that of no other one still has the lock.
-    fn candidate(mut command: Command, lock: &str, name: &str) -> Self {
+    fn for_lock(mut command: Command, lock: &str, name: &str) -> Self {
         command
             .args(["--ttl", "6s", "--value", name, "--", "flock", "-n"])
             .arg(guard::folder().join(lock));
@@ -57,7 +57,7 @@ impl Drop for Candidate {
 fn oldest_candidate_leads_while_a_majority_is_alive() {
     let mut peers = PeerGroup::in_two_sites("elect", 1, 2);
     let candidate =
-        |at: usize, name| Candidate::candidate(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
+        |at: usize, name| Candidate::for_lock(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
     let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
     let observer = Candidate::start(
         &mut peers.members[2].command(&["cluster", "elect", "cron", "--observe"]),
@@ -93,7 +93,7 @@ fn database_election_exposes_a_fencing_token() {
             "--database",
             &format!("root@127.0.0.1:{}/{}", cluster.source.port, cluster.schema.base),
         ]);
-        Candidate::candidate(command, "by-table", name)
+        Candidate::for_lock(command, "by-table", name)
     };
     let (mut old, new) = (candidate("old"), candidate("new"));
     old.await_output("runs with 1");

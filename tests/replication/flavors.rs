@@ -13,14 +13,13 @@ use crate::support::wait::{has_applied, until};
 use crate::support::{accounts, guard};
 
 /// One peer between two private servers, and a source with the table `t (id INT PRIMARY KEY, v TEXT)`.
-fn between(source: &str, target: &str) -> TestCluster {
-    between_with(source, &[], target)
+fn cluster_for_pair(source: &str, target: &str) -> TestCluster {
+    cluster_with_source_flags(source, &[], target)
 }
 
-fn between_with(source: &str, flags: &[&str], target: &str) -> TestCluster {
+fn cluster_with_source_flags(source: &str, flags: &[&str], target: &str) -> TestCluster {
     servers::use_pair_with((source, flags), target);
-    let cluster = TestCluster::builder("flavors").tables(&["t"]).one_peer().build();
-    cluster
+    TestCluster::builder("flavors").tables(&["t"]).one_peer().build()
 }
 
 /// Writes the file of a job that takes the whole schema.
@@ -76,7 +75,7 @@ fn insert_orders(rows: u32) -> String {
 #[test]
 #[ignore = "needs MariaDB"]
 fn mariadb_migrates_to_mysql() {
-    let cluster = between_with("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
+    let cluster = cluster_with_source_flags("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
     cluster.on_source(&[
         MARIADB_TABLE,
         &insert_orders(300),
@@ -137,7 +136,7 @@ fn mariadb_migrates_to_mysql() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn mariadb_keeps_its_own_types_and_several_domains() {
-    let mut cluster = between_with("mariadb-10.11", &["--binlog-alter-two-phase"], "mariadb-11");
+    let mut cluster = cluster_with_source_flags("mariadb-10.11", &["--binlog-alter-two-phase"], "mariadb-11");
     cluster.on_source(&[
         MARIADB_TABLE,
         &insert_orders(50),
@@ -174,7 +173,7 @@ fn mariadb_keeps_its_own_types_and_several_domains() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
-    let cluster = between("mariadb-11", "8.4");
+    let cluster = cluster_for_pair("mariadb-11", "8.4");
     let write = |server_id: u32, sql: &str| cluster.on_source(&[&format!("SET server_id = {server_id}"), sql]);
     cluster.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]);
     stream(&cluster);
@@ -219,7 +218,7 @@ fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn table_without_a_key_is_copied_under_continuous_writes() {
-    let cluster = between("mariadb-11", "8.4");
+    let cluster = cluster_for_pair("mariadb-11", "8.4");
     cluster.on_source(&["CREATE TABLE {}.bag (n INT)", "INSERT INTO {}.bag VALUES (0)"]);
     let (source, update) = (cluster.source, cluster.expand("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
     let writing = cluster.runtime.spawn(async move {
@@ -235,7 +234,7 @@ fn table_without_a_key_is_copied_under_continuous_writes() {
 #[test]
 #[ignore = "needs MySQL"]
 fn start_from_before_gtids_were_enabled_skips_nothing() {
-    let cluster = between("8.4-nogtid", "8.4");
+    let cluster = cluster_for_pair("8.4-nogtid", "8.4");
     let (file, offset) = cluster.runtime.block_on(cluster.source.log_end());
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL enforce_gtid_consistency = ON"]);
     for mode in ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"] {
@@ -257,7 +256,7 @@ fn start_from_before_gtids_were_enabled_skips_nothing() {
 #[test]
 #[ignore = "needs MySQL"]
 fn mysql_5_7_keeps_json_types_collations_and_newly_reserved_names() {
-    let cluster = between("5.7", "8.4");
+    let cluster = cluster_for_pair("5.7", "8.4");
     let insert = |id: u32| {
         format!(
             "INSERT INTO {{}}.docs VALUES ({id}, JSON_OBJECT('d', 1e0, 'i', 1, 'n', 1.50, 'at', NOW(), 'b', x'00ff', 'l', JSON_ARRAY(2e0, 2)), 'ß')"
@@ -292,7 +291,7 @@ fn mysql_5_7_keeps_json_types_collations_and_newly_reserved_names() {
 #[test]
 #[ignore = "needs MySQL"]
 fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
-    let mut cluster = between("8.4-nogtid", "8.4");
+    let mut cluster = cluster_for_pair("8.4-nogtid", "8.4");
     stream(&cluster);
     // A new copy would remove it.
     cluster.on_target(&["INSERT INTO {}.t VALUES (0, 'target')"]);
@@ -321,7 +320,7 @@ fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
 /// The commit is in the binary log, and waits there for a replica's acknowledgement. The stream drops its row, which the copy has yet
 /// to reach, so the copy must wait until the row is visible.
 fn assert_copy_waits_for_commit(source: &str, plugin: &str) {
-    let cluster = between_with(source, &["--sync-binlog=1"], source);
+    let cluster = cluster_with_source_flags(source, &["--sync-binlog=1"], source);
     cluster.on_source(&[
         plugin,
         "SET GLOBAL rpl_semi_sync_master_wait_point = 'AFTER_SYNC', GLOBAL rpl_semi_sync_master_timeout = 600000",
@@ -365,7 +364,7 @@ fn copy_waits_for_a_logged_commit_on_mariadb() {
 
 /// Prepared transactions leave holes in the position, a skip names one transaction, and a start names a time.
 fn assert_commands_accept_positions(source: &str) {
-    let mut cluster = between(source, source);
+    let mut cluster = cluster_for_pair(source, source);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'backup')",
         "FLUSH BINARY LOGS",
@@ -464,7 +463,7 @@ fn every_command_accepts_a_mysql_5_7_gtid_set() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn unsupported_feature_is_named_in_the_error() {
-    let cluster = between("8.4-nogtid", "mariadb-10.11");
+    let cluster = cluster_for_pair("8.4-nogtid", "mariadb-10.11");
     let check = |edits: &[(&str, &str)]| cluster.refusal(&["check", &schema_file(&cluster, edits)]);
     assert_mentions(&check(&[("meta_schema", "loop = \"guard\"\nmeta_schema")]), &["GTID"]);
     cluster.on_source(&["CREATE TABLE {}.docs (id INT PRIMARY KEY, body JSON) CHARSET latin1"]);
@@ -477,7 +476,7 @@ fn unsupported_feature_is_named_in_the_error() {
 fn job_runs_under_amazon_rds_restrictions() {
     let basedir = guard::folder().join("rdsdbbin/mysql");
     std::fs::create_dir_all(&basedir).unwrap();
-    let mut cluster = between_with("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");
+    let mut cluster = cluster_with_source_flags("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");
     let file = schema_file(&cluster, &[]);
     accounts::grant_for_job_file(&[&file]);
     cluster.on_source(&[

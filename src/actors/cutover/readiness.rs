@@ -160,7 +160,7 @@ impl Readiness<'_> {
                 self.check_objects(&source, &target, &tables);
                 self.check_tables(&source.survey, &target.survey, &tables);
                 self.check_fences(&source, &target);
-                self.restore_hosts(&source, &target);
+                self.recover_failback_hosts(&source, &target);
                 self.show_accounts().await;
                 self.cutover.was_source_writable = source.is_writable;
                 self.cutover.was_target_read_only = !target.is_writable;
@@ -369,7 +369,7 @@ impl Readiness<'_> {
 
     /// When switching back, recovers the `hosts` list (primary and standbys) of the server that is now the target. A job stores
     /// only one address for its target, so the list comes from the retired job that had this server as its source.
-    fn restore_hosts(&mut self, source: &ServerReply, target: &ServerReply) {
+    fn recover_failback_hosts(&mut self, source: &ServerReply, target: &ServerReply) {
         let earlier = self
             .peer
             .record(&failback_name(&self.spec.name))

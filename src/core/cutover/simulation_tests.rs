@@ -14,7 +14,8 @@ use crate::core::job::record::JobRecord;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::transaction_set::TransactionSet;
 
-const SEEDS: u64 = 3000;
+/// The default for `PEER_SIM_SEEDS`. `scripts/test --all` and `.ci/run` use ten times as many.
+const SEEDS: u64 = 300;
 const FAULTY_TICKS: u64 = 120;
 
 #[derive(Default)]
@@ -281,7 +282,8 @@ impl World {
 #[test]
 fn p9_faults_leave_one_writable_server_with_all_writes() {
     let mut endings = BTreeSet::new();
-    for seed in 0..SEEDS {
+    let seeds = std::env::var("PEER_SIM_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("PEER_SIM_SEEDS is a number"));
+    for seed in 0..seeds {
         let mut world = World::new(seed);
         for tick in 0..3 * FAULTY_TICKS {
             world.has_faults = tick < FAULTY_TICKS;

@@ -85,7 +85,7 @@ fn text(record: &Record) -> &str {
 }
 
 /// Returns a JSON array that holds, for each record, the value found at the JSON pointer.
-fn each(records: &[Record], pointer: &str) -> Value {
+fn values_at(records: &[Record], pointer: &str) -> Value {
     let member = |record| serde_json::from_str::<Value>(text(record)).unwrap().pointer(pointer).cloned();
     records.iter().map(member).collect()
 }
@@ -157,7 +157,7 @@ fn maxwell_bootstrap_markers_are_optional() {
         encoder(&spec)
             .chunk(ID, &[row((1, "a"))], place, &source(), &mut out)
             .unwrap();
-        assert_eq!(each(&out, "/type"), expected);
+        assert_eq!(values_at(&out, "/type"), expected);
     }
 }
 
@@ -180,9 +180,9 @@ fn canal_and_maxwell_write_each_statement_at_most_once() {
         encoder(&spec).truncate(ID, &source(), &mut out).unwrap();
         out
     };
-    assert_eq!(each(&of(RecordFormat::CanalJson), "/type"), json!(["ALTER", "TRUNCATE"]));
+    assert_eq!(values_at(&of(RecordFormat::CanalJson), "/type"), json!(["ALTER", "TRUNCATE"]));
     let column = json!([{"type": "tinyint", "name": "c0", "signed": false}]);
-    assert_eq!(each(&of(RecordFormat::MaxwellJson), "/old/columns/0"), column);
+    assert_eq!(values_at(&of(RecordFormat::MaxwellJson), "/old/columns/0"), column);
 }
 
 #[test]
@@ -190,7 +190,10 @@ fn adding_table_does_not_drop_its_database() {
     let mut encoder = Encoder::new(&RecordSpec::new("p"), &[named("a"), named("b")]).unwrap();
     let mut out = Vec::new();
     encoder.copy_begins(&[ID], &source(), &mut out).unwrap();
-    assert_eq!(each(&out, "/ddl"), json!(["DROP TABLE IF EXISTS `s`.`a`", "USE `s`", ""]));
+    assert_eq!(
+        values_at(&out, "/ddl"),
+        json!(["DROP TABLE IF EXISTS `s`.`a`", "USE `s`", ""])
+    );
 }
 
 #[test]
@@ -213,7 +216,7 @@ fn moved_row_is_deleted_from_old_partition() {
 #[test]
 fn maxwell_keeps_key_update_within_partition() {
     let mut spec = spec(RecordFormat::MaxwellJson);
-    let types = |spec: &RecordSpec| each(&records(spec, update((1, "a"), (2, "a"))), "/type");
+    let types = |spec: &RecordSpec| values_at(&records(spec, update((1, "a"), (2, "a"))), "/type");
     assert_eq!(types(&spec), json!(["delete", "insert"]));
     spec.partition = Partitioning::Table;
     assert_eq!(types(&spec), json!(["update"]));
@@ -238,8 +241,8 @@ fn oversized_row_follows_policy() {
         (Oversized::Truncate, "__peer.truncated", Some(&long[..1500])),
     ] {
         let found = with(policy).unwrap();
-        assert_eq!(each(&found, "/before"), json!([{"c0": 1, "c1": before}]));
-        assert_eq!(each(&found, "/after/c1"), json!(["short"]));
+        assert_eq!(values_at(&found, "/before"), json!([{"c0": 1, "c1": before}]));
+        assert_eq!(values_at(&found, "/after/c1"), json!(["short"]));
         assert_eq!(found[0].headers, [(header, r#"["c1"]"#.into())]);
     }
 }
@@ -351,7 +354,7 @@ proptest! {
             (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, time.1);
             let mut encoder = Encoder::new(&spec, std::slice::from_ref(&table)).unwrap();
             match transaction(&mut encoder, &changes) {
-                Ok(found) => prop_assert!(each(&found, "")[0].is_object()),
+                Ok(found) => prop_assert!(values_at(&found, "")[0].is_object()),
                 Err(error) => prop_assert!(matches!(error, FormatError::DamagedRow { .. }), "{}", error),
             }
         }

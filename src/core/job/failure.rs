@@ -152,13 +152,13 @@ mod tests {
         }
     }
 
-    fn made(peer: u8, at_ms: u64, restart: u64) -> Move {
+    fn recorded_move(peer: u8, at_ms: u64, restart: u64) -> Move {
         Move::new(run(restart), NodeId(peer.to_string()), at_ms, "no")
     }
 
     fn some_moves() -> impl Strategy<Value = Vec<Move>> {
         prop::collection::vec(
-            (0u8..4, 0u64..60, 0u64..2).prop_map(|(peer, at, restart)| made(peer, at, restart)),
+            (0u8..4, 0u64..60, 0u64..2).prop_map(|(peer, at, restart)| recorded_move(peer, at, restart)),
             0..40,
         )
         .prop_map(|moves| merge_moves(&moves, &[]))
@@ -179,7 +179,12 @@ mod tests {
     #[test]
     fn only_recent_moves_of_current_run_count() {
         let record = JobRecord {
-            moves: vec![made(1, 10_000, 0), made(2, 9_000, 0), made(1, 8_000, 1), made(1, 1_000, 0)],
+            moves: vec![
+                recorded_move(1, 10_000, 0),
+                recorded_move(2, 9_000, 0),
+                recorded_move(1, 8_000, 1),
+                recorded_move(1, 1_000, 0),
+            ],
             ..JobRecord::default()
         };
         let count = |now_ms, restart| moves_of(&record, &run(restart), now_ms, Duration::from_secs(5));
@@ -247,7 +252,7 @@ mod tests {
 
     #[test]
     fn move_preserves_unknown_fields() {
-        let mut value = serde_json::to_value(made(1, 5, 2)).expect("writes");
+        let mut value = serde_json::to_value(recorded_move(1, 5, 2)).expect("writes");
         value["later"] = 7.into();
         let back: Move = serde_json::from_value(value.clone()).expect("reads");
         assert_eq!(serde_json::to_value(back).expect("writes"), value);

@@ -14,7 +14,7 @@ fn policy_seen(restart: RestartPolicy, moves_max: u32, moves: u32) -> Nomination
     }
 }
 
-fn impatient() -> RestartPolicy {
+fn strict_policy() -> RestartPolicy {
     RestartPolicy {
         attempts: 2,
         interval_ms: 60_000,
@@ -26,7 +26,7 @@ fn impatient() -> RestartPolicy {
 #[test]
 fn retries_follow_job_policy() {
     let mut peer = Peer::running(1);
-    peer.at(100, policy_seen(impatient(), 9, 0));
+    peer.at(100, policy_seen(strict_policy(), 9, 0));
     let mut now = 100;
     let mut waits = Vec::new();
     for _ in 0..2 {
@@ -67,7 +67,7 @@ fn job_fails_after_last_allowed_move() {
 #[test]
 fn policy_change_applies_at_next_failure() {
     let mut peer = Peer::running(1);
-    peer.at(100, policy_seen(impatient(), 0, 0));
+    peer.at(100, policy_seen(strict_policy(), 0, 0));
     assert_eq!((peer.did.clone(), peer.ticks(100, 5000)), (vec![], None));
     peer.at(5000, NominationEvent::TaskEnded(Disposition::Replace, "no route".into()));
     assert!(
@@ -81,7 +81,7 @@ fn policy_change_applies_at_next_failure() {
 fn retry_status_shows_attempts_and_next_time() {
     let mut peer = Peer::running(1);
     assert_eq!(peer.state.retry_status(ms(50)), None, "nothing failed");
-    peer.at(100, policy_seen(impatient(), 4, 1));
+    peer.at(100, policy_seen(strict_policy(), 4, 1));
     peer.at(100, NominationEvent::TaskEnded(Disposition::Retry, "lost".into()));
     let waiting = peer.state.retry_status(ms(200)).expect("waits");
     let expected = RetryStatus {

@@ -159,14 +159,14 @@ impl SpreadCounts {
         if self.spread.targets.is_empty() {
             return (tasks - 2 * used) * THOUSAND;
         }
-        match self.percent_of(&value) {
+        match self.target_percent(&value) {
             0 => least,
             // (desired - (used + 1)) / desired, with desired = percent of all tasks.
             percent => (tasks * THOUSAND - (used + 1) * 100 * THOUSAND / percent).max(least),
         }
     }
 
-    fn percent_of(&self, value: &str) -> i64 {
+    fn target_percent(&self, value: &str) -> i64 {
         let targets = &self.spread.targets;
         let percent_sum: i64 = targets.iter().map(|target| i64::from(target.percent)).sum();
         match targets.iter().find(|target| target.value == value) {

@@ -30,7 +30,7 @@ fn spread(attribute: &str, targets: &[(&str, u32)]) -> Spread {
 }
 
 /// Returns a job without constraints, whose sink has these preferences.
-fn wishing(affinities: Vec<Affinity>, spreads: Vec<Spread>) -> JobSpec {
+fn spec_with_preferences(affinities: Vec<Affinity>, spreads: Vec<Spread>) -> JobSpec {
     let mut spec = spec("orders");
     spec.sink.constraints.clear();
     spec.source.constraints.clear();
@@ -67,14 +67,14 @@ fn order(spec: &JobSpec, roster: &[Member]) -> Vec<String> {
 
 #[test]
 fn affinity_weights_sum_across_levels() {
-    let mut spec = wishing(vec![affinity("${meta.rack}", "r1", 50)], vec![]);
+    let mut spec = spec_with_preferences(vec![affinity("${meta.rack}", "r1", 50)], vec![]);
     spec.preferences.affinities = vec![affinity("${node.name}", "b", -25), affinity("${meta.none}", "x", 25)];
     spec.source.preferences.affinities = vec![affinity("${node.name}", "c", 100)];
     let roster = [peer("a", "r1", 0), peer("b", "r1", 0), peer("c", "", 0), peer("d", "", 0)];
     let told: Vec<_> = parts(&spec, &roster).into_iter().map(|part| part.0).collect();
     assert_eq!(told, [Some(500), Some(250), Some(0), Some(0)]);
     assert_eq!(order(&spec, &roster)[..2], ["a", "b"]);
-    let away = wishing(vec![affinity("${node.name}", "b", -100)], vec![]);
+    let away = spec_with_preferences(vec![affinity("${node.name}", "b", -100)], vec![]);
     assert_eq!(
         order(&away, &roster).last().map(String::as_str),
         Some("b"),
@@ -86,12 +86,15 @@ fn affinity_weights_sum_across_levels() {
 fn unknown_affinity_matches_no_peer() {
     let mut wish = affinity("${meta.rack}", "r1", 50);
     wish.test.operator = "resembles".into();
-    assert_eq!(parts(&wishing(vec![wish], vec![]), &[peer("a", "r1", 0)]), [(Some(0), None)]);
+    assert_eq!(
+        parts(&spec_with_preferences(vec![wish], vec![]), &[peer("a", "r1", 0)]),
+        [(Some(0), None)]
+    );
 }
 
 #[test]
 fn even_spread_prefers_least_loaded_value() {
-    let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
+    let spec = spec_with_preferences(vec![], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 2), peer("b", "r1", 0), peer("c", "r2", 1), peer("d", "", 0)];
     // There are four tasks, including the one being placed. Rack r1 runs 2, and r2 runs 1.
     assert_eq!(
@@ -104,7 +107,7 @@ fn even_spread_prefers_least_loaded_value() {
 
 #[test]
 fn unlisted_values_share_remaining_percentage() {
-    let spec = wishing(vec![], vec![spread("${meta.rack}", &[("r1", 50), ("r2", 25), ("r9", 0)])]);
+    let spec = spec_with_preferences(vec![], vec![spread("${meta.rack}", &[("r1", 50), ("r2", 25), ("r9", 0)])]);
     let racks = [
         ("a", "r1", 1),
         ("b", "r2", 1),
@@ -126,16 +129,16 @@ fn unlisted_values_share_remaining_percentage() {
 
 #[test]
 fn affinity_outranks_spread() {
-    let spec = wishing(vec![affinity("${node.name}", "a", 1)], vec![spread("${meta.rack}", &[])]);
+    let spec = spec_with_preferences(vec![affinity("${node.name}", "a", 1)], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 7), peer("b", "r2", 0)];
     assert_eq!(order(&spec, &roster), ["a", "b"]);
-    let spread_only = wishing(vec![], vec![spread("${meta.rack}", &[])]);
+    let spread_only = spec_with_preferences(vec![], vec![spread("${meta.rack}", &[])]);
     assert_eq!(order(&spread_only, &roster), ["b", "a"]);
 }
 
 #[test]
 fn ranked_task_is_excluded_from_peer_load() {
-    let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
+    let spec = spec_with_preferences(vec![], vec![spread("${meta.rack}", &[])]);
     let roster = [peer("a", "r1", 1), peer("b", "r2", 0)];
     let wishes = Scorer::new(&spec, Task::Sink, &roster, Some(&roster[0].id));
     assert_eq!(wishes.score(&roster[0].attributes()), wishes.score(&roster[1].attributes()));
@@ -143,7 +146,7 @@ fn ranked_task_is_excluded_from_peer_load() {
 
 #[test]
 fn tasks_of_dead_peers_are_ignored() {
-    let spec = wishing(vec![], vec![spread("${meta.rack}", &[])]);
+    let spec = spec_with_preferences(vec![], vec![spread("${meta.rack}", &[])]);
     let mut roster = [peer("a", "r1", 5), peer("b", "r1", 0), peer("c", "r2", 1)];
     roster[0].state = crate::core::member::MemberState::Dead;
     assert_eq!(order(&spec, &roster), ["b", "c"]);
@@ -166,7 +169,7 @@ proptest! {
     fn idle_peer_does_not_affect_order_of_others(roster in rosters(), rack in "[a-e]?", share in 0_u32..=100) {
         let wishes = vec![affinity("${node.datacenter}", "beijing", 30), affinity("${meta.rack}", "a", -20)];
         let spreads = vec![spread("${meta.rack}", &[("a", share)]), spread("${node.datacenter}", &[])];
-        let spec = wishing(wishes, spreads);
+        let spec = spec_with_preferences(wishes, spreads);
         let before = order(&spec, &roster);
         let mut more = roster;
         more.insert(0, peer("new", &rack, 0));
@@ -176,7 +179,7 @@ proptest! {
 
     #[test]
     fn scores_are_bounded_and_determine_order(roster in rosters(), share in 0_u32..=100) {
-        let spec = wishing(vec![affinity("${meta.rack}", "a", -20)], vec![spread("${meta.rack}", &[("b", share)])]);
+        let spec = spec_with_preferences(vec![affinity("${meta.rack}", "a", -20)], vec![spread("${meta.rack}", &[("b", share)])]);
         let ranking = rank(&spec, Task::Sink, &roster);
         let part = |id: &NodeId| ranking.verdicts.iter().find(|verdict| verdict.peer == *id).map(|verdict| (verdict.affinity, verdict.spread));
         for verdict in &ranking.verdicts {

@@ -250,7 +250,7 @@ fn distinct(operator: &str, attribute: &str) -> Constraint {
     }
 }
 
-fn apart(rule: Constraint) -> JobSpec {
+fn spec_with_rule(rule: Constraint) -> JobSpec {
     let mut spec = spec("orders");
     spec.source.constraints.clear();
     spec.sink.constraints.clear();
@@ -265,7 +265,7 @@ fn distinct_hosts_separates_source_and_sink() {
         other,
         ..RankContext::default()
     };
-    let spec = apart(distinct("distinct_hosts", ""));
+    let spec = spec_with_rule(distinct("distinct_hosts", ""));
     let ranking = rank_with(&spec, Task::Source, &roster, beside(Some(&roster[0])));
     let expected = [
         ("a", Outcome::Excluded, "distinct_hosts: the other task is on a"),
@@ -287,7 +287,7 @@ fn distinct_property_requires_different_values() {
         roster[at].meta.insert("rack".into(), rack.into());
     }
     // The constraint applies to both tasks even if only the sink declares it.
-    let mut spec = apart(distinct("distinct_property", "${meta.rack}"));
+    let mut spec = spec_with_rule(distinct("distinct_property", "${meta.rack}"));
     std::mem::swap(&mut spec.constraints, &mut spec.sink.constraints);
     let other = RankContext {
         other: Some(&roster[0]),
@@ -314,7 +314,7 @@ fn distinct_property_requires_different_values() {
 #[test]
 fn sink_placement_leaves_peer_for_source() {
     let roster = [member("sh", "shanghai"), member("bj", "beijing")];
-    let mut spec = apart(distinct("distinct_hosts", ""));
+    let mut spec = spec_with_rule(distinct("distinct_hosts", ""));
     spec.source.constraints = vec![constraint("${node.datacenter}", "shanghai")];
     let ranking = rank(&spec, Task::Sink, &roster);
     let expected = [
@@ -340,7 +340,7 @@ fn sink_placement_leaves_peer_for_source() {
 #[test]
 fn sink_is_excluded_only_if_valid_pair_exists() {
     let mut roster = [member("a", "shanghai"), member("b", "shanghai"), member("c", "beijing")];
-    let mut spec = apart(distinct("distinct_hosts", ""));
+    let mut spec = spec_with_rule(distinct("distinct_hosts", ""));
     spec.source.constraints = vec![constraint("${node.datacenter}", "shanghai")];
     roster[1].state = MemberState::Dead;
     let running = roster[0].id.clone();
@@ -364,7 +364,7 @@ fn first_distinct_hosts_rule_wins() {
         value: "false".into(),
         ..distinct("distinct_hosts", "")
     };
-    let mut spec = apart(off);
+    let mut spec = spec_with_rule(off);
     spec.sink.constraints.push(distinct("distinct_hosts", ""));
     assert_eq!(rank(&spec, Task::Sink, &roster).eligible.len(), 1);
 }

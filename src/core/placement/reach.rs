@@ -206,7 +206,7 @@ mod tests {
         database
     }
 
-    fn wanting(hosts: &[&str]) -> ReachTable {
+    fn table_for_hosts(hosts: &[&str]) -> ReachTable {
         let mut reach = ReachTable::default();
         reach.set_targets(
             hosts
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn successful_probe_counts_until_it_expires() {
-        let mut reach = wanting(&["a"]);
+        let mut reach = table_for_hosts(&["a"]);
         assert_eq!(reach.next(SECOND).map(|(address, _)| address), Some("a:3306".into()));
         assert_eq!(reach.next(SECOND), None, "it is being tried");
         assert!(published_at(&reach, SECOND).is_empty());
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn failed_probes_back_off_to_thirty_seconds() {
-        let mut reach = wanting(&["a"]);
+        let mut reach = table_for_hosts(&["a"]);
         let mut tries = Vec::new();
         for second in 0..150 {
             if reach.next(SECOND * second).is_some() {
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn probes_and_results_are_bounded() {
         let hosts: Vec<String> = (0..100).map(|n| format!("h{n:03}")).collect();
-        let mut reach = wanting(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut reach = table_for_hosts(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
         let busy: Vec<String> = std::iter::from_fn(|| reach.next(SECOND).map(|(address, _)| address)).collect();
         assert_eq!(busy.len(), ATTEMPTS_MAX);
         for _ in 0..100 {
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn unused_database_is_dropped() {
-        let mut reach = wanting(&["a"]);
+        let mut reach = table_for_hosts(&["a"]);
         reach.assume_reachable("a:3306", SECOND);
         reach.assume_reachable("b:3306", SECOND);
         assert_eq!(published_at(&reach, SECOND), ["a:3306"]);

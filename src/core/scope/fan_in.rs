@@ -212,7 +212,7 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
         Expr::Compare(op, a, b) => {
             let (column, bound, op) = match (&**a, integer(b), &**b, integer(a)) {
                 (Expr::Column(at), Some(bound), _, _) => (*at, bound, *op),
-                (_, _, Expr::Column(at), Some(bound)) => (*at, bound, flipped(*op)),
+                (_, _, Expr::Column(at), Some(bound)) => (*at, bound, swap_operands(*op)),
                 _ => return false,
             };
             let (low, high) = match op {
@@ -249,7 +249,7 @@ fn collect(expr: &Expr, narrow: &mut impl FnMut(usize, Range)) -> bool {
     }
 }
 
-fn flipped(op: Comparison) -> Comparison {
+fn swap_operands(op: Comparison) -> Comparison {
     match op {
         Comparison::Less => Comparison::Greater,
         Comparison::LessOrEqual => Comparison::GreaterOrEqual,

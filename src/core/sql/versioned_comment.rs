@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    fn squeezed(text: &str, version: u32) -> String {
+    fn normalized_text(text: &str, version: u32) -> String {
         let found = executed_by(text, Escapes::Strings, version);
         assert_eq!(found.len(), text.len(), "{text}");
         found.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -142,23 +142,29 @@ mod tests {
     #[test]
     fn unwraps_executed_comments_and_blanks_others() {
         let text = "ALTER TABLE t /*!80023 ADD c INT /* c */ INVISIBLE*/ /*!90700,ADD d INT*//*!99999 , ADD x /* y */ INT */";
-        assert_eq!(squeezed(text, 90_704), "ALTER TABLE t ADD c INT /* c */ INVISIBLE ,ADD d INT");
-        assert_eq!(squeezed(text, 80_400), "ALTER TABLE t ADD c INT /* c */ INVISIBLE");
-        assert_eq!(squeezed(text, 80_000), "ALTER TABLE t");
-        assert_eq!(squeezed("/*!090700 DROP*/ TABLE é /*!100000 x*/", 90_704), "DROP TABLE é");
+        assert_eq!(
+            normalized_text(text, 90_704),
+            "ALTER TABLE t ADD c INT /* c */ INVISIBLE ,ADD d INT"
+        );
+        assert_eq!(normalized_text(text, 80_400), "ALTER TABLE t ADD c INT /* c */ INVISIBLE");
+        assert_eq!(normalized_text(text, 80_000), "ALTER TABLE t");
+        assert_eq!(
+            normalized_text("/*!090700 DROP*/ TABLE é /*!100000 x*/", 90_704),
+            "DROP TABLE é"
+        );
     }
 
     #[test]
     fn sixth_digit_depends_on_server_version() {
         let text = "5 + /*!800009 - */ 3";
-        assert_eq!(squeezed(text, 80_033), "5 + 9 - 3");
-        assert_eq!(squeezed(text, 90_704), "5 + 3");
+        assert_eq!(normalized_text(text, 80_033), "5 + 9 - 3");
+        assert_eq!(normalized_text(text, 90_704), "5 + 3");
         assert!(depends_on_version(text, Escapes::Strings));
         let text = "5 /*!500001 + 1 */";
-        assert_eq!(squeezed(text, 80_033), "5 1 + 1");
-        assert_eq!(squeezed(text, 90_704), "5");
+        assert_eq!(normalized_text(text, 80_033), "5 1 + 1");
+        assert_eq!(normalized_text(text, 90_704), "5");
         // Unless whitespace follows the sixth digit, every server reads a five-digit version number.
-        assert_eq!(squeezed("a /*!800331+ 1 */", 90_704), "a 1+ 1");
+        assert_eq!(normalized_text("a /*!800331+ 1 */", 90_704), "a 1+ 1");
     }
 
     #[test]

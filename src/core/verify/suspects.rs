@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    fn alike(digest: &str, count: u64) -> RowDigest {
+    fn identical_rows(digest: &str, count: u64) -> RowDigest {
         RowDigest {
             key: None,
             digest: digest.into(),
@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn rows_without_a_key_are_counted() {
-        let source = [alike("a", 2), alike("b", 1)];
-        let target = [alike("a", 5), alike("c", 1)];
+        let source = [identical_rows("a", 2), identical_rows("b", 1)];
+        let target = [identical_rows("a", 5), identical_rows("c", 1)];
         let mut suspects = between(&source, &target);
         assert!(suspects.keys().is_empty());
         for _ in 0..PROOFS {

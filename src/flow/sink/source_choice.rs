@@ -178,7 +178,7 @@ mod tests {
     };
 
     /// Returns an error that can be fixed only by using another peer.
-    fn cannot() -> FlowError {
+    fn peer_specific_error() -> FlowError {
         FlowError::Relocated { peer: "b".into() }
     }
 
@@ -215,7 +215,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn incapable_peer_is_avoided_unless_alone() {
         let mut choice = SourceChoice::default();
-        choice.failed(&started("a", 1), &cannot(), true);
+        choice.failed(&started("a", 1), &peer_specific_error(), true);
         assert_eq!(name(choice.choose(&first_of(&["a", "b"]))).as_deref(), Some("b"));
         assert_eq!(name(choice.choose(&first_of(&["a"]))).as_deref(), Some("a"));
         assert_eq!(choice.choose(&first_of(&[])), Err("nobody".into()));

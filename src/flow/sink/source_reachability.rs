@@ -70,7 +70,7 @@ mod tests {
         limit: Duration::from_secs(5),
     };
 
-    fn asked(answer: Option<&'static str>) -> (FindBetterPeer, Arc<AtomicU32>) {
+    fn fake_peer_search(answer: Option<&'static str>) -> (FindBetterPeer, Arc<AtomicU32>) {
         let times = Arc::new(AtomicU32::new(0));
         let counted = times.clone();
         let ask: FindBetterPeer = Arc::new(move || {
@@ -83,7 +83,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn relocates_only_after_second_network_failure() {
         let mut reachability = SourceReachability::default();
-        let (ask, times) = asked(Some("bj-1"));
+        let (ask, times) = fake_peer_search(Some("bj-1"));
         reachability.failed(&SILENT);
         assert!(reachability.relocate(&ask).await.is_ok());
         assert_eq!(times.load(Ordering::Relaxed), 0, "nobody was asked");
@@ -95,7 +95,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn source_error_counts_as_reachable() {
         let mut reachability = SourceReachability::default();
-        let (ask, times) = asked(Some("bj-1"));
+        let (ask, times) = fake_peer_search(Some("bj-1"));
         for _ in 0..5 {
             reachability.failed(&SILENT);
             reachability.failed(&FlowError::Ended("serving"));
@@ -107,7 +107,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn polls_for_better_peer_every_ten_seconds() {
         let mut reachability = SourceReachability::default();
-        let (ask, times) = asked(None);
+        let (ask, times) = fake_peer_search(None);
         for _ in 0..60 {
             reachability.no_eligible_peer();
             assert!(reachability.relocate(&ask).await.is_ok());

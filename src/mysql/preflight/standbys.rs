@@ -49,14 +49,22 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 
 /// Returns a standby's executed GTID set, or an obstacle if a job could not read from that standby.
 async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
-    let mut session = session::connect(server).await.map_err(obstacle)?;
-    let mut findings = settings::check(&mut session, spec).await.map_err(obstacle)?;
-    findings.extend(super::log_coverage::check(&mut session, spec).await.map_err(obstacle)?);
+    let mut session = session::connect(server).await.map_err(classify_problem)?;
+    let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
+    findings.extend(
+        super::log_coverage::check(&mut session, spec)
+            .await
+            .map_err(classify_problem)?,
+    );
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
-    let logs_updates = session.first::<(String, String)>(sql).await.map_err(obstacle)?.is_some();
+    let logs_updates = session
+        .first::<(String, String)>(sql)
+        .await
+        .map_err(classify_problem)?
+        .is_some();
     let executed = positions::executed(&mut session, PositionForm::Gtids)
         .await
-        .map_err(obstacle)?;
+        .map_err(classify_problem)?;
     session.close().await;
     match findings.into_iter().find(|finding| finding.severity == Severity::Fail) {
         Some(failed) => Err((failed.found.map(|found| format!("{}: {found}", failed.object)), failed.fix)),
@@ -71,7 +79,11 @@ async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet
 /// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
 async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), StandbyProblem> {
-    let errant = standby.subtract(&positions::executed(primary, PositionForm::Gtids).await.map_err(obstacle)?);
+    let errant = standby.subtract(
+        &positions::executed(primary, PositionForm::Gtids)
+            .await
+            .map_err(classify_problem)?,
+    );
     if errant.is_empty() {
         return Ok(());
     }
@@ -82,6 +94,6 @@ async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), 
     ))
 }
 
-fn obstacle(error: Error) -> StandbyProblem {
+fn classify_problem(error: Error) -> StandbyProblem {
     (error.message(), error.fix())
 }

@@ -216,11 +216,11 @@ impl CommittedProgress {
 
     /// Returns whether committing any of these transactions also writes skip or conflict records.
     pub(crate) fn has_records_for(&self, transactions: &TransactionSet) -> bool {
-        self.has_notes && self.noted().any(|gtid| transactions.contains(&gtid))
+        self.has_notes && self.skipped_or_paused().any(|gtid| transactions.contains(&gtid))
     }
 
     /// The transactions that an operator skipped, and those that caused the job to pause.
-    fn noted(&self) -> impl Iterator<Item = TransactionId> {
+    fn skipped_or_paused(&self) -> impl Iterator<Item = TransactionId> {
         let paused = self.conflicts.paused.iter().map(|(text, _)| text);
         paused
             .chain(self.skips.keys())
@@ -229,7 +229,7 @@ impl CommittedProgress {
 
     fn refresh_has_notes(&mut self) {
         let is_to_come = |gtid: TransactionId| !self.progress.executed.contains(&gtid);
-        let has_notes = self.noted().any(is_to_come);
+        let has_notes = self.skipped_or_paused().any(is_to_come);
         self.has_notes = has_notes;
     }
 

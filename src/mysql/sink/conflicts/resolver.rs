@@ -187,7 +187,7 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
-        let locks = lock_statements(group, &self.tables, self.committer.session().limits()).map_err(GroupFailure::Other)?;
+        let locks = lock_statements(group, self.tables, self.committer.session().limits()).map_err(GroupFailure::Other)?;
         self.committer.session().execute(&locks).await?;
         local
             .catch_up(self.committer.owner().control())
@@ -345,7 +345,7 @@ impl<'a> ConflictResolver<'a> {
             let is_as_expected = match &keys[batch] {
                 [(table, first)] => self.row_writer(*table)?.lock(*table, first).await?,
                 batch => {
-                    let statements = lock_keys(batch, &self.tables, self.committer.session().limits())?;
+                    let statements = lock_keys(batch, self.tables, self.committer.session().limits())?;
                     self.try_batch(&statements).await?
                 }
             };

@@ -67,7 +67,14 @@ pub(super) async fn predict(
     let shows = |(old, new): &(String, String)| difference::reflects_change(old, new, &now);
     let verdict = verdict(attempt, &current_hash, lines.as_ref().is_some_and(shows));
     let after = match (verdict, attempt) {
-        (TakeoverDecision::Unclear, _) => return Err(unclear(&at.ddl, &present.name, &now, lines.map(|(_, after)| after))),
+        (TakeoverDecision::Unclear, _) => {
+            return Err(unknown_outcome_error(
+                &at.ddl,
+                &present.name,
+                &now,
+                lines.map(|(_, after)| after),
+            ));
+        }
         (_, Attempt::Begun { after, .. }) => after.clone(),
         (TakeoverDecision::Done, _) => None,
         (TakeoverDecision::Run, _) => {
@@ -194,7 +201,7 @@ pub(super) fn ignore_refusal<T>(found: Result<T, Error>) -> Result<Option<T>, Er
     }
 }
 
-fn unclear(ddl: &Ddl, table: &TableName, now: &str, after: Option<String>) -> Error {
+fn unknown_outcome_error(ddl: &Ddl, table: &TableName, now: &str, after: Option<String>) -> Error {
     let shown = |definition: &str| -> String {
         let words: Vec<&str> = definition.lines().map(str::trim).collect();
         words.join(" ").chars().take(SHOWN_MAX).collect()

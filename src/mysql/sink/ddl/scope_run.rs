@@ -99,7 +99,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
             Some(known) => copied_again(by, known, &after, committer).await,
-            None => begun(by, &after, &mut present, committer, registry).await,
+            None => initial_copy_row(by, &after, &mut present, committer, registry).await,
         };
         copy.push(row?);
     }
@@ -131,7 +131,7 @@ fn row_of(by: &Replacement) -> CopyRow {
 }
 
 /// Returns the initial copy progress row for a table that this job has not yet written to on the target.
-async fn begun(
+async fn initial_copy_row(
     by: &Replacement,
     tables: &[TableSchema],
     present: &mut Vec<TableSchema>,

@@ -536,7 +536,7 @@ mod tests {
         Scope::of(vec![(SchemaId(0), table)], &[row], Some(wanted))
     }
 
-    fn meaning(scope: &Scope, text: &str, number: u64) -> StatementEffect {
+    fn statement_effect(scope: &Scope, text: &str, number: u64) -> StatementEffect {
         let gtid = format!("11111111-1111-1111-1111-111111111111:{number}").parse().unwrap();
         let session = DdlSession {
             default_schema: "s".into(),
@@ -554,8 +554,11 @@ mod tests {
                 rows: RowEffect::Derived,
             }],
         );
-        assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 5), StatementEffect::Elsewhere);
-        assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 6), execute);
+        assert_eq!(
+            statement_effect(&scope(), "ALTER TABLE t ADD c INT", 5),
+            StatementEffect::Elsewhere
+        );
+        assert_eq!(statement_effect(&scope(), "ALTER TABLE t ADD c INT", 6), execute);
     }
 
     #[test]
@@ -567,8 +570,8 @@ mod tests {
                 by: None,
             }],
         );
-        assert_eq!(meaning(&scope(), "CREATE TABLE m LIKE x", 9), replace);
-        let made = meaning(&scope(), "CREATE TABLE `x` (a INT) START TRANSACTION", 9);
+        assert_eq!(statement_effect(&scope(), "CREATE TABLE m LIKE x", 9), replace);
+        let made = statement_effect(&scope(), "CREATE TABLE `x` (a INT) START TRANSACTION", 9);
         assert_eq!(made, StatementEffect::ElsewhereWithRows);
     }
 
@@ -581,30 +584,30 @@ mod tests {
                 collation: "latin1_swedish_ci".into(),
             }],
         );
-        assert_eq!(meaning(&scope(), "ALTER DATABASE CHARACTER SET latin1", 9), schema);
-        assert_eq!(meaning(&scope(), "CREATE DATABASE x", 9), StatementEffect::Elsewhere);
+        assert_eq!(statement_effect(&scope(), "ALTER DATABASE CHARACTER SET latin1", 9), schema);
+        assert_eq!(statement_effect(&scope(), "CREATE DATABASE x", 9), StatementEffect::Elsewhere);
     }
 
     #[test]
     fn case_folding_follows_server() {
         let dropped = "DROP TABLE S.T";
-        assert_eq!(meaning(&scope(), dropped, 9), StatementEffect::Elsewhere);
+        assert_eq!(statement_effect(&scope(), dropped, 9), StatementEffect::Elsewhere);
         let steps = |kind| StatementEffect::Steps(kind, vec![DdlStep::Drop { table: name("t") }]);
         assert_eq!(
-            meaning(&scope().on_server(Flavor::default(), true, true), dropped, 9),
+            statement_effect(&scope().on_server(Flavor::default(), true, true), dropped, 9),
             steps(DdlKind::DropTable)
         );
-        let all = meaning(&scope().on_server(Flavor::default(), true, true), "DROP DATABASE S", 9);
+        let all = statement_effect(&scope().on_server(Flavor::default(), true, true), "DROP DATABASE S", 9);
         assert!(
             matches!(all, StatementEffect::Steps(DdlKind::DropDatabase, steps) if steps[0] == DdlStep::Drop { table: name("t") })
         );
-        assert_eq!(meaning(&scope(), "DROP DATABASE S", 9), StatementEffect::Elsewhere);
+        assert_eq!(statement_effect(&scope(), "DROP DATABASE S", 9), StatementEffect::Elsewhere);
     }
 
     #[test]
     fn column_name_is_not_mistaken_for_table() {
         assert_eq!(
-            meaning(&scope(), "ALTER TABLE x ADD COLUMN t INT", 9),
+            statement_effect(&scope(), "ALTER TABLE x ADD COLUMN t INT", 9),
             StatementEffect::Elsewhere
         );
     }
