@@ -352,6 +352,11 @@ async fn kills_between(source: &str, target: &str) {
     servers::use_pair(source, target);
     let kills: u64 = std::env::var("PEER_TEST_KILLS").map_or(2, |text| text.parse().expect("a number"));
     let schema = TestSchema::new("kills").await;
+    if target.starts_with("5.7") {
+        // MySQL 5.7 lacks the default collation of later versions, so the job would be refused (PEER1822).
+        let statement = format!("ALTER DATABASE {} COLLATE utf8mb4_general_ci", schema.base);
+        servers().source.run(&[&statement]).await;
+    }
     fill(&schema).await;
     let mut peers = PeerGroup::in_two_sites("kills", 2, 2);
     let mut stop_writers = start_writers(&schema, 0).await;
