@@ -31,3 +31,14 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends iproute2 jq procps python3
       - run: .ci/run
+
+  # The README's two commands as a new user runs them: on Ubuntu, without root, and with the unoptimized build.
+  readme:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: scripts/demo
+      - run: scripts/test
