@@ -11,8 +11,8 @@ pub(crate) mod joining;
 mod key_file;
 mod known_peers;
 mod own_address;
-mod parts;
 mod socket;
+mod startup;
 mod systemd;
 
 use std::path::Path;
@@ -33,7 +33,7 @@ use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
 use crate::node::components::LoopGroup;
 use crate::node::flags::NodeFlags;
-use crate::node::parts::{Listeners, RunningNode};
+use crate::node::startup::{Listeners, RunningNode};
 use crate::store::run_file::RunFile;
 use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::metrics::Metrics;
@@ -74,7 +74,7 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
         warn!(%error, "cannot fully disable core dumps");
     }
     warn_unused_config(flags);
-    let config = parts::read_config(mode, flags)?;
+    let config = startup::read_config(mode, flags)?;
     credentials::set_store(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
@@ -95,7 +95,7 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
 /// # Errors
 /// The configuration is invalid. The error lists all problems.
 pub(crate) fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
-    parts::read_config(&Mode::Start, flags)
+    startup::read_config(&Mode::Start, flags)
 }
 
 /// Tells the user if the current directory has a cluster.toml that is not being used. The file is never read implicitly, because

@@ -8,7 +8,7 @@ use peer::core::link::congestion::Congestion;
 use crate::harness::{await_catch_up, compare, create_tables, run as run_statement, unlogged_session};
 use crate::measure::median;
 use crate::peers::{Build, Jobs, binaries};
-use crate::support::long_line::Line;
+use crate::support::emulated_link::Line;
 use crate::support::servers::servers;
 use crate::workload::Table;
 use crate::{Options, copy, latency, link};

@@ -14,7 +14,7 @@ use peer::wire::message::StreamKind;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::support::long_line::{Bottleneck, Line};
+use crate::support::emulated_link::{Bottleneck, Line};
 use crate::support::random::Random;
 
 /// Before the clock runs, and so many round trips: as often what is in flight may double.

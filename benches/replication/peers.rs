@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::Options;
 use crate::harness::run;
 use crate::report::{BASELINE, UNDER_TEST};
+use crate::support::emulated_link::{Bottleneck, EmulatedLink, Line};
 use crate::support::guard;
-use crate::support::long_line::{Bottleneck, Line, LongLine};
 use crate::support::peers::{PeerGroup, TestPeer, binary_under_test};
 use crate::support::servers::servers;
 use crate::support::wait::until;
@@ -23,7 +23,7 @@ pub struct Build {
     cluster: PeerGroup,
     is_zstd: bool,
     /// The line between the two peers; `None` if they reach each other directly.
-    line: Option<LongLine>,
+    line: Option<EmulatedLink>,
 }
 
 /// The baseline, if there is one, and the build under test.
@@ -47,7 +47,7 @@ impl Build {
         let mut cluster = PeerGroup::from_binary(name, binary);
         let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a free port"));
         let [source, sink] = sockets.map(|socket| socket.local_addr().expect("an address"));
-        let line = line.map(|line| LongLine::between(sink, source, line));
+        let line = line.map(|line| EmulatedLink::between(sink, source, line));
         let advertised = line.as_ref().map_or([source, sink], |line| [line.front, line.back]);
         let ([source, sink], [front, back]) = ([source, sink].map(|at| at.to_string()), advertised.map(|at| at.to_string()));
         cluster.add("near-source", "one", &["--listen", &source, "--advertise", &front]);

@@ -72,7 +72,7 @@ fn needs_binlog(record: &JobRecord) -> bool {
         .is_some_and(|(_, entry)| entry.spec["source"]["endpoint"]["ignores_binlog"] == true);
     record.is_alive()
         && !is_ignored
-        && !Cutover::has_retired(record)
+        && !Cutover::is_retired(record)
         && record.holds.values().all(|hold| hold.kind != HoldKind::Done)
 }
 

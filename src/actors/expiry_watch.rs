@@ -23,14 +23,14 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Checks the expiry dates periodically until the future is dropped.
 pub(crate) async fn run(peer: PeerHandle) {
-    let mut logins = Logins::default();
+    let mut logins = ExpiryCache::default();
     loop {
         sleep(POLL_INTERVAL).await;
         let table = peer.jobs().view();
         let view = peer.view();
         let mut ends = BTreeMap::new();
         for record in table.records() {
-            let Some(servers) = own_servers(record, peer.node()) else {
+            let Some(servers) = locally_used_servers(record, peer.node()) else {
                 continue;
             };
             if !view.sinks(&record.name).any(|(_, brief)| brief.error.is_none()) {
@@ -38,8 +38,8 @@ pub(crate) async fn run(peer: PeerHandle) {
             }
             let mut answers = Vec::new();
             for server in &servers {
-                let login = logins.ask(server).await;
-                answers.extend(login.has_answered.then_some(login.end_ms));
+                let login = logins.expiry_of(server).await;
+                answers.extend(login.is_known.then_some(login.end_ms));
             }
             // Use the answers that did arrive, so that a standby that is down does not hide the expiry dates of the other
             // servers.
@@ -52,7 +52,7 @@ pub(crate) async fn run(peer: PeerHandle) {
 }
 
 /// Returns the MySQL servers used by the job's tasks on this peer, or `None` if neither task runs here.
-fn own_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseSpec>> {
+fn locally_used_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseSpec>> {
     let claim = record.claim.as_ref()?;
     let has_source = claim.source.as_ref() == Some(me);
     let has_sink = claim.owner == *me;
@@ -64,31 +64,31 @@ fn own_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseSpec>> {
 
 /// A cache of the expiry dates queried in the last hour, by login. Jobs with the same login share an entry.
 #[derive(Default)]
-struct Logins(Vec<(DatabaseSpec, Answer)>);
+struct ExpiryCache(Vec<(DatabaseSpec, LoginExpiry)>);
 
 #[derive(Clone, Copy)]
-struct Answer {
-    asked_at: Instant,
-    has_answered: bool,
+struct LoginExpiry {
+    queried_at: Instant,
+    is_known: bool,
     end_ms: Option<u64>,
 }
 
-impl Logins {
-    async fn ask(&mut self, server: &DatabaseSpec) -> Answer {
+impl ExpiryCache {
+    async fn expiry_of(&mut self, server: &DatabaseSpec) -> LoginExpiry {
         let now = Instant::now();
-        self.0.retain(|(_, answer)| now < answer.asked_at + QUERY_INTERVAL);
-        if let Some((_, answer)) = self.0.iter().find(|(known, _)| known == server) {
-            return *answer;
+        self.0.retain(|(_, expiry)| now < expiry.queried_at + QUERY_INTERVAL);
+        if let Some((_, expiry)) = self.0.iter().find(|(known, _)| known == server) {
+            return *expiry;
         }
         let end = login_end_ms(server)
             .await
             .inspect_err(|error| warn!(%error, "cannot read the expiry date of a login; will retry in an hour"));
-        let answer = Answer {
-            asked_at: now,
-            has_answered: end.is_ok(),
+        let expiry = LoginExpiry {
+            queried_at: now,
+            is_known: end.is_ok(),
             end_ms: end.ok().flatten(),
         };
-        self.0.push((server.clone(), answer));
-        answer
+        self.0.push((server.clone(), expiry));
+        expiry
     }
 }

@@ -36,6 +36,7 @@ const WINDOW_SHARE: u64 = 8;
 /// growth of all windows is limited to `limits.memory` divided by this value.
 const GROWTH_SHARE: u64 = 4;
 
+#[derive(Clone)]
 pub struct PeerContextArgs {
     /// This peer's id, as saved in the store.
     pub node: NodeId,
@@ -55,54 +56,38 @@ pub struct PeerContextArgs {
 
 #[derive(Clone)]
 pub struct PeerContext {
-    node: NodeId,
+    args: PeerContextArgs,
     name: String,
-    generation: Generation,
     cluster_name: String,
-    cluster_id: ClusterId,
     /// `limits.memory` in bytes.
     memory_bytes: u64,
     windows: WindowBudget,
     link_rates: LinkRates,
-    endpoint: Endpoint,
-    membership: Membership,
-    first_sync: watch::Receiver<FirstSync>,
-    spill: SpillFolder,
-    relays: RelayFolder,
     verify_feeds: VerifyFeeds,
     observed_lags: watch::Sender<Arc<ObservedLags>>,
-    clock: Clock,
 }
 
 impl PeerContext {
     /// Creates the context at peer startup, with names and limits from `config`.
     pub fn new(config: &Config, args: PeerContextArgs) -> Self {
         Self {
-            node: args.node,
+            args,
             name: config.name.clone(),
-            generation: args.generation,
             cluster_name: config.cluster_name.clone(),
-            cluster_id: args.cluster_id,
             memory_bytes: config.memory_bytes,
             windows: WindowBudget::new(config.memory_bytes / GROWTH_SHARE),
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
-            endpoint: args.endpoint,
-            membership: args.membership,
-            first_sync: args.first_sync,
-            spill: args.spill,
-            relays: args.relays,
             verify_feeds: VerifyFeeds::default(),
             observed_lags: watch::Sender::default(),
-            clock: args.clock,
         }
     }
 
     pub fn node(&self) -> &NodeId {
-        &self.node
+        &self.args.node
     }
 
     pub fn is_self(&self, peer: &NodeId) -> bool {
-        *peer == self.node
+        *peer == self.args.node
     }
 
     pub fn name(&self) -> &str {
@@ -111,7 +96,7 @@ impl PeerContext {
 
     /// Returns this peer's generation, a number that increases with each start.
     pub fn generation(&self) -> Generation {
-        self.generation
+        self.args.generation
     }
 
     pub fn cluster_name(&self) -> &str {
@@ -120,7 +105,7 @@ impl PeerContext {
 
     /// Returns the digest of the cluster's CA.
     pub fn cluster_id(&self) -> &ClusterId {
-        &self.cluster_id
+        &self.args.cluster_id
     }
 
     /// Returns the shared memory budget for enlarging the jobs' flow-control windows.
@@ -134,20 +119,20 @@ impl PeerContext {
     }
 
     pub fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
+        &self.args.endpoint
     }
 
     pub fn membership(&self) -> &Membership {
-        &self.membership
+        &self.args.membership
     }
 
     /// Returns the directory for rows that are spilled from memory to disk.
     pub fn spill(&self) -> &SpillFolder {
-        &self.spill
+        &self.args.spill
     }
 
     pub fn relays(&self) -> &RelayFolder {
-        &self.relays
+        &self.args.relays
     }
 
     /// Returns the feeds through which this peer's sinks report changed rows to continuous verification.
@@ -156,26 +141,26 @@ impl PeerContext {
     }
 
     pub fn clock(&self) -> &Clock {
-        &self.clock
+        &self.args.clock
     }
 
     /// Returns the wall time in milliseconds since 1970.
     pub fn wall_ms(&self) -> u64 {
-        self.clock.wall_ms()
+        self.args.clock.wall_ms()
     }
 
     /// Returns the wall time as RFC 3339 UTC with milliseconds.
     pub fn now_rfc3339(&self) -> String {
-        self.clock.now_rfc3339()
+        self.args.clock.now_rfc3339()
     }
 
     /// Returns whether this process has synchronised its job table with the cluster since it started.
     pub fn first_sync(&self) -> FirstSync {
-        *self.first_sync.borrow()
+        *self.args.first_sync.borrow()
     }
 
     pub fn watch_first_sync(&self) -> watch::Receiver<FirstSync> {
-        self.first_sync.clone()
+        self.args.first_sync.clone()
     }
 
     /// Waits until the first synchronisation of the job table has completed or timed out.
@@ -191,13 +176,13 @@ impl PeerContext {
     pub fn view(&self) -> ClusterView {
         ClusterView {
             observed_lags: self.observed_lags.borrow().clone(),
-            ..ClusterView::new(&self.membership)
+            ..ClusterView::new(&self.args.membership)
         }
     }
 
     /// Records the lag currently published by each sink on a live peer, and drops the entries of jobs that no longer exist.
     pub(crate) fn observe_lags(&self, exists: impl Fn(&JobId) -> bool) {
-        let facts = self.membership.facts().borrow().clone();
+        let facts = self.args.membership.facts().borrow().clone();
         let now_ms = self.wall_ms();
         let tasks = facts
             .iter()
@@ -217,18 +202,18 @@ impl PeerContext {
 
     /// Subscribes to the roster: all cluster members, as this peer sees them.
     pub fn roster(&self) -> watch::Receiver<Arc<Roster>> {
-        self.membership.roster()
+        self.args.membership.roster()
     }
 
     /// Returns a peer's network address, if known.
     pub fn address_of(&self, peer: &NodeId) -> Option<SocketAddr> {
-        let facts = self.membership.facts().borrow().clone();
+        let facts = self.args.membership.facts().borrow().clone();
         facts.iter().find(|known| known.id == *peer).map(|known| known.address)
     }
 
     /// Sends a request to another peer. Returns `None` if it does not respond within `limit`.
     pub async fn request(&self, peer: &NodeId, request: &Request, limit: Duration) -> Option<Response> {
-        timeout(limit, self.endpoint.request(self.address_of(peer)?, request))
+        timeout(limit, self.args.endpoint.request(self.address_of(peer)?, request))
             .await
             .ok()?
             .ok()
@@ -236,7 +221,7 @@ impl PeerContext {
 
     pub async fn ping(&self, peer: &NodeId) -> bool {
         let pong = async {
-            let mut stream = self.endpoint.open(self.address_of(peer)?, StreamKind::Control).await.ok()?;
+            let mut stream = self.endpoint().open(self.address_of(peer)?, StreamKind::Control).await.ok()?;
             stream.send(&Request::Ping).await.ok()?;
             let answer: Response = stream.recv().await.ok()?;
             // Check the responder's id, because a different peer may now be using this address.
@@ -253,13 +238,13 @@ impl PeerContext {
 
     /// Publishes a fact to the other peers. If gossip rejects it, the error is logged and the previous value remains.
     pub fn publish(&self, fact: &Fact) {
-        if let Err(error) = self.membership.set(fact) {
+        if let Err(error) = self.args.membership.set(fact) {
             warn!(%error, "cannot publish a gossip value");
         }
     }
 
     pub fn withdraw_sink(&self, job: &JobName) {
-        if let Err(error) = self.membership.clear_task(job, Task::Sink) {
+        if let Err(error) = self.args.membership.clear_task(job, Task::Sink) {
             warn!(%error, "cannot withdraw a gossip value");
         }
     }

@@ -2,10 +2,10 @@
 //!
 //! No layer below `actors` makes decisions based on wall time. Formatted timestamps are only for display.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::core::stream::lag::as_ms;
 use crate::core::wall_time;
 
 /// A source of monotonic and wall-clock time. Clones measure monotonic time from the same starting point.
@@ -13,12 +13,6 @@ use crate::core::wall_time;
 pub struct Clock {
     start: tokio::time::Instant,
     wall: Arc<dyn Fn() -> SystemTime + Send + Sync>,
-}
-
-impl fmt::Debug for Clock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clock").field("start", &self.start).finish_non_exhaustive()
-    }
 }
 
 impl Clock {
@@ -37,8 +31,7 @@ impl Clock {
 
     /// Wall time in milliseconds since 1970.
     pub fn wall_ms(&self) -> u64 {
-        let since = (self.wall)().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        as_ms((self.wall)().duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 
     /// Wall time in microseconds since 1970.
@@ -78,8 +71,7 @@ impl Ports {
 }
 
 fn rfc3339(at: SystemTime) -> String {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    wall_time::rfc3339(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    wall_time::rfc3339(as_ms(at.duration_since(UNIX_EPOCH).unwrap_or_default()))
 }
 
 #[cfg(test)]

@@ -120,8 +120,8 @@ impl OwnershipStore for TargetOwnership<'_> {
         of_kind!(self.inspect_progress(job))
     }
 
-    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Fault> {
-        of_kind!(self.earlier(request))
+    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Fault> {
+        of_kind!(self.earlier_incarnations(request))
     }
 
     async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Fault> {

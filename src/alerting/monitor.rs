@@ -41,7 +41,7 @@ pub(crate) async fn run(peer: PeerHandle) {
         let asked = candidates(&peer);
         let ask_at = Instant::now() + HEALTH_INTERVAL;
         let health = if health::is_evaluator(&peer).await {
-            Some(health::ask_all(&peer).await)
+            Some(health::query_all(&peer).await)
         } else {
             evaluator = AlertEvaluator::default();
             None

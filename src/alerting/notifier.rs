@@ -103,7 +103,7 @@ impl AlertNotifier {
     }
 
     async fn is_sender(&self) -> bool {
-        let health = health::ask_all(&self.peer).await;
+        let health = health::query_all(&self.peer).await;
         health.is_sender(self.peer.name(), &self.receiver.name, &self.receiver.filter)
     }
 

@@ -107,7 +107,7 @@ fn job_readings(
     if SourceViolation::of(job.record).is_some() {
         return vec![(AlertRule::OldSource, Some(Present(Some(ErrorCode::ClosedSourceWritten))))];
     }
-    if judged.situation == JobSituation::Done || Cutover::has_retired(job.record) {
+    if judged.situation == JobSituation::Done || Cutover::is_retired(job.record) {
         return Vec::new();
     }
     let mut readings = health_readings(job, judged);

@@ -6,7 +6,7 @@
 //! cannot lock others out. A connection that waits longer than `wait_max` is always closed, even if it trickles bytes in the
 //! meantime.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
+use itertools::Itertools;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -134,10 +135,7 @@ impl Slots {
 
 impl SlotTable {
     fn longest_waiting(&self) -> Option<u64> {
-        let mut counts: HashMap<ClientKey, usize> = HashMap::new();
-        for standing in self.by_number.values() {
-            *counts.entry(standing.client).or_default() += 1;
-        }
+        let counts = self.by_number.values().counts_by(|standing| standing.client);
         let waiting = self
             .by_number
             .iter()

@@ -80,11 +80,9 @@ const CLOSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct HttpState {
-    runner: Arc<dyn CommandRunner>,
-    callers: LocalCallers,
+    peer: shell::ShellPeer,
     /// Work that outlives its request: shell sessions, and changes whose client has disconnected.
     tasks: TaskTracker,
-    stop: CancellationToken,
 }
 
 /// A request's permit under `REQUESTS_MAX`; `None` for requests that are not counted.
@@ -116,10 +114,12 @@ pub(super) async fn serve_routes(
     let closing = stop.clone();
     let tasks = TaskTracker::new();
     let served = HttpState {
-        runner,
-        callers,
+        peer: shell::ShellPeer {
+            runner,
+            callers,
+            stop: stop.clone(),
+        },
         tasks: tasks.clone(),
-        stop: stop.clone(),
     };
     let service = routes(served).into_make_service_with_connect_info::<Connection>();
     let server = axum::serve(listener, service).with_graceful_shutdown(async move { closing.cancelled().await });
@@ -193,10 +193,10 @@ impl HttpState {
         command: Command,
     ) -> Result<CommandResponse, CommandError> {
         if !command.access().is_change() {
-            return answer(&*self.runner, &context, command).await;
+            return answer(&*self.peer.runner, &context, command).await;
         }
         // Run the change in its own task: this future is dropped if the client disconnects, but the change must still be audited.
-        let runner = Arc::clone(&self.runner);
+        let runner = Arc::clone(&self.peer.runner);
         let done = self.tasks.spawn(async move {
             let _place = slot;
             answer(&*runner, &context, command).await
@@ -211,7 +211,7 @@ async fn health() -> Response {
 }
 
 async fn ready(State(served): State<HttpState>) -> Response {
-    let readiness = served.runner.readiness();
+    let readiness = served.peer.runner.readiness();
     let reason = readiness.reason();
     let status = match reason {
         None => StatusCode::OK,
@@ -223,10 +223,10 @@ async fn ready(State(served): State<HttpState>) -> Response {
 
 async fn metrics(served: HttpState, context: RequestContext, recorder: Metrics) -> Response {
     let access = Access::read(Role::Viewer, AccessScope::Jobs);
-    if let Err(error) = access.check(&context.caller, "metrics") {
+    if let Err(error) = access.check(&context.caller) {
         return error_response(&error);
     }
-    let cluster = scrape::cluster_metrics(&*served.runner, &context.caller).await;
+    let cluster = scrape::cluster_metrics(&*served.peer.runner, &context.caller).await;
     let text = metrics_for(&context.caller, recorder.render()) + &cluster;
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
@@ -265,11 +265,7 @@ async fn open_shell(
             "use `peer shell`",
         ));
     };
-    let peer = shell::ShellPeer {
-        runner: Arc::clone(&served.runner),
-        callers: served.callers.clone(),
-        stop: served.stop.clone(),
-    };
+    let peer = served.peer.clone();
     let token = token_of(request.headers());
     served.tasks.spawn(async move {
         // An error means that the client is gone.
@@ -390,11 +386,11 @@ async fn identify(
         // Ignore any token on these paths. Otherwise a load balancer that sends a token would consider the peer broken once the
         // token expires.
         _ if OPEN.contains(&request.uri().path()) => Caller::unknown(""),
-        Some(token) => match caller_of_token(&*served.runner, &token, connection.origin()).await {
+        Some(token) => match caller_of_token(&*served.peer.runner, &token, connection.origin()).await {
             Ok(caller) => caller,
             Err(refusal) => return error_response(&refusal),
         },
-        None => connection.caller(&served.callers).await,
+        None => connection.caller(&served.peer.callers).await,
     };
     let reason = request.headers().get(REASON_HEADER);
     let reason = reason.map_or_else(String::new, |text| String::from_utf8_lossy(text.as_bytes()).into_owned());

@@ -1,5 +1,7 @@
 //! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary.
 
+use strum::VariantArray;
+
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
 use crate::commands::{Command, CommandResponse, CommandRunner};
@@ -25,7 +27,7 @@ pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller)
         }
     }
     if let Ok(CommandResponse::Jobs(view)) = jobs {
-        for state in JobPhase::ALL {
+        for &state in JobPhase::VARIANTS {
             let count = view.jobs.iter().filter(|job| job.state == state).count();
             samples.add(&JOB_TABLE_JOBS, &[state.as_str()], count as f64);
         }

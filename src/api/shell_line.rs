@@ -55,7 +55,7 @@ pub(crate) enum ShellRequest {
         /// The token that `peer token add` printed
         token: String,
     },
-    /// Repeat the greeting's word to enable changes
+    /// Enable changes, with the code shown in the greeting
     ///
     /// This proves that the client is not a program that was tricked into connecting.
     Hello {

@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::cli::client::PeerFlags;
 use crate::cli::convert::Convert;
-use crate::cli::copy::CopySchema;
+use crate::cli::copy::CopyCommand;
 use crate::cli::init::Init;
 use crate::cli::keygen::Keygen;
 use crate::cli::mirror::Mirror;
@@ -80,7 +80,7 @@ pub enum CliCommand {
     /// A command that a peer runs.
     #[command(flatten)]
     Peer(CommandSyntax),
-    Copy(CopySchema),
+    Copy(CopyCommand),
     Init(Init),
     Convert(Convert),
     /// Audit log, snapshots, standby clusters and leader election

@@ -12,7 +12,7 @@ use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
 use crate::config::secrets::{NewPassword, SecretError, SecretStore};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
+use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode, address};
@@ -212,7 +212,7 @@ impl<'a> NewAccount<'a> {
             .statements
             .iter()
             .skip(2)
-            .filter(|statement| statement.need == GrantNeed::Always)
+            .filter(|statement| statement.need == GrantRequirement::Always)
         {
             self.admin.execute(&statement.sql).await.map_err(failed)?;
         }

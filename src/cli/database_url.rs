@@ -11,15 +11,16 @@ use crate::core::job::spec::{DatabaseSpec, TlsMode};
 
 const FORM: &str = "mysql://USER@HOST[:PORT]/SCHEMA";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UrlKind {
+    #[default]
     Mysql,
     Kafka,
     Stdout,
 }
 
 /// A parsed URL. It has no `Debug`, because it may hold a password.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct DatabaseUrl {
     pub kind: UrlKind,
     pub host: String,
@@ -93,12 +94,7 @@ impl DatabaseUrl {
             kind,
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
-            user: None,
-            password: None,
-            path: None,
-            tls: None,
-            certificate: None,
-            ca: None,
+            ..Self::default()
         }
     }
 

@@ -15,11 +15,11 @@ use crate::core::ids::JobName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     /// The command only reads state that the peers already have.
-    Views,
+    Read,
     /// The command connects to databases, but makes no lasting change.
-    Asks,
+    Probe,
     /// The command changes something, and is recorded in the audit log.
-    Changes,
+    Write,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,28 +43,28 @@ impl<'a> Access<'a> {
     /// Returns the access requirement for a command that changes nothing and connects to no server. Such a command is harmless
     /// even if an attacker tricks another program into sending it to the shell's port.
     pub fn read(role: Role, scope: AccessScope<'a>) -> Self {
-        let effect = Effect::Views;
+        let effect = Effect::Read;
         Self { role, effect, scope }
     }
 
     /// Returns the access requirement for a command that changes nothing, but connects to databases or shows row data.
     pub fn probe(role: Role, scope: AccessScope<'a>) -> Self {
-        let effect = Effect::Asks;
+        let effect = Effect::Probe;
         Self { role, effect, scope }
     }
 
     pub fn write(role: Role, scope: AccessScope<'a>) -> Self {
-        let effect = Effect::Changes;
+        let effect = Effect::Write;
         Self { role, effect, scope }
     }
 
     pub fn is_read_only(&self) -> bool {
-        self.effect == Effect::Views
+        self.effect == Effect::Read
     }
 
     /// Returns whether the command is a change, and is therefore recorded in the audit log.
     pub fn is_change(&self) -> bool {
-        self.effect == Effect::Changes
+        self.effect == Effect::Write
     }
 
     pub fn needs_job_text(&self) -> bool {
@@ -78,19 +78,18 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Checks that the caller may run the command named `command`.
+    /// Checks that the caller may run the command.
     ///
     /// # Errors
     /// The error names the caller, the required role, and how to get that role.
-    pub fn check(&self, caller: &Caller, command: &str) -> Result<(), CommandError> {
+    pub fn check(&self, caller: &Caller) -> Result<(), CommandError> {
         if !caller.has_role(self.role) {
-            return Err(missing_role(caller, command, self.role));
+            return Err(missing_role(caller, self.role));
         }
         match self.scope {
             AccessScope::Job(job) => check_job(caller, job),
             AccessScope::Cluster if self.is_change() && !caller.jobs().is_everything() => {
-                let what = format!("`{command}`, which affects the whole cluster");
-                Err(out_of_scope(caller, &what))
+                Err(out_of_scope(caller, "this command, which affects the whole cluster"))
             }
             _ => Ok(()),
         }
@@ -121,7 +120,7 @@ fn out_of_scope(caller: &Caller, what: &str) -> CommandError {
     CommandError::new(CommandErrorKind::Forbidden, fault)
 }
 
-fn missing_role(caller: &Caller, command: &str, role: Role) -> CommandError {
+fn missing_role(caller: &Caller, role: Role) -> CommandError {
     let found = format!("requested by {}", caller.describe());
     let expected = format!("a caller whose role is {role}");
     if caller.role().is_some() {
@@ -129,7 +128,7 @@ fn missing_role(caller: &Caller, command: &str, role: Role) -> CommandError {
             "run the command as root or as the user that runs the peer, or use a token, which an admin can create with `peer \
              token add NAME --role {role}`"
         );
-        let fault = Fault::new(ErrorCode::RoleForbids, format!("`{command}`"), found, expected, fix);
+        let fault = Fault::new(ErrorCode::RoleForbids, "this command", found, expected, fix);
         return CommandError::new(CommandErrorKind::Forbidden, fault);
     }
     let fix = format!(
@@ -137,7 +136,7 @@ fn missing_role(caller: &Caller, command: &str, role: Role) -> CommandError {
          `Authorization: Bearer TOKEN`, or type `auth TOKEN` in the shell. On the peer's machine, no token is needed for \
          root, the user that runs the peer, or the group in `[access]` of cluster.toml"
     );
-    let fault = Fault::new(ErrorCode::Unauthenticated, format!("`{command}`"), found, expected, fix);
+    let fault = Fault::new(ErrorCode::Unauthenticated, "this command", found, expected, fix);
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
@@ -174,7 +173,7 @@ mod tests {
     use crate::core::access::job_pattern::JobPattern;
 
     fn refusal(access: Access<'_>, caller: &Caller) -> String {
-        access.check(caller, "pause").expect_err("is refused").to_string()
+        access.check(caller).expect_err("is refused").to_string()
     }
 
     #[test]
@@ -190,7 +189,7 @@ mod tests {
             text.contains("PEER2201") && text.contains("a caller without a token from 10.0.0.7"),
             "{text}"
         );
-        assert!(access.check(&Caller::this_peer(), "pause").is_ok());
+        assert!(access.check(&Caller::this_peer()).is_ok());
     }
 
     #[test]
@@ -199,17 +198,9 @@ mod tests {
         let other = JobName("orders".into());
         let pattern = JobPattern::parse("shop-*").expect("a pattern");
         let caller = Caller::token("ci", Role::Admin, pattern, "10.0.0.7");
-        assert!(
-            Access::write(Role::Operator, AccessScope::Job(&own))
-                .check(&caller, "pause")
-                .is_ok()
-        );
+        assert!(Access::write(Role::Operator, AccessScope::Job(&own)).check(&caller).is_ok());
         assert!(refusal(Access::write(Role::Operator, AccessScope::Job(&other)), &caller).contains("PEER2203"));
         assert!(refusal(Access::write(Role::Admin, AccessScope::Cluster), &caller).contains("PEER2203"));
-        assert!(
-            Access::read(Role::Viewer, AccessScope::Cluster)
-                .check(&caller, "members")
-                .is_ok()
-        );
+        assert!(Access::read(Role::Viewer, AccessScope::Cluster).check(&caller).is_ok());
     }
 }

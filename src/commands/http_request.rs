@@ -8,13 +8,14 @@ use std::fmt::{self, Display};
 
 use axum::http::Method;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
-use serde::de::{Deserializer, Error, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, IntoDeserializer, Visitor};
 use serde_json::{Map, Value};
 use url::form_urlencoded;
 
 use crate::commands::PeerCommand;
 use crate::commands::arguments::{JobText, job_name, peer_name};
 use crate::commands::error::CommandError;
+use crate::core::object_entries::read_entries;
 
 /// The HTTP method and path of a command. By default it takes no query and no body.
 ///
@@ -269,8 +270,10 @@ impl HttpRequest {
             && !(is_optional && self.body.is_empty())
         {
             let mut json = serde_json::Deserializer::from_slice(&self.body);
-            let read = json.deserialize_map(JsonFields(&mut fields)).and_then(|()| json.end());
-            read.map_err(|error| self.refusal(format!("an invalid JSON body: {error}")))?;
+            // Unlike a `Value`, this keeps duplicate fields, so that they can be rejected.
+            let read = read_entries::<_, Value>(&mut json, "an object").and_then(|entries| json.end().map(|()| entries));
+            let entries = read.map_err(|error| self.refusal(format!("an invalid JSON body: {error}")))?;
+            fields.extend(entries.into_iter().map(|(field, value)| (field, Input::Json(value))));
         }
         Ok(fields)
     }
@@ -299,24 +302,6 @@ impl HttpRequest {
         };
         let fix = "see docs/reference/http-api.md for the request, and `peer help COMMAND` for its arguments";
         CommandError::usage(&self.route.to_string(), &found.to_string(), expected, fix)
-    }
-}
-
-/// Collects the fields of a JSON object. Unlike a `Value`, it keeps duplicate fields, so that they can be rejected.
-struct JsonFields<'a>(&'a mut Vec<(String, Input)>);
-
-impl<'de> Visitor<'de> for JsonFields<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((field, value)) = map.next_entry()? {
-            self.0.push((field, Input::Json(value)));
-        }
-        Ok(())
     }
 }
 

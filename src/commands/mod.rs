@@ -235,7 +235,7 @@ async fn run_audited(
     let RequestContext { caller, reason } = context;
     let name = command.name();
     let access = command.access();
-    let admitted = access.check(caller, &name);
+    let admitted = access.check(caller);
     let is_change = access.is_change();
     let job = access.job().cloned();
     if !is_change {

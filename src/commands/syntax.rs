@@ -31,16 +31,16 @@ pub enum CommandSyntax {
 #[derive(Clone, Debug, PartialEq, Args)]
 #[command(after_help = "Example: peer status orders --watch")]
 pub struct StatusArgs {
-    /// Name of the job; omit it for an overview of all jobs
+    /// Name of the job; omit it to see which jobs need attention
     #[arg(value_parser = job_name)]
     pub job: Option<JobName>,
-    /// Follow the job live, until Ctrl-C
+    /// Follow JOB live, until Ctrl-C
     #[arg(long, requires = "job", conflicts_with = "series")]
     pub watch: bool,
-    /// Show the job's lag and speed during the last hour
+    /// Show the lag and speed of JOB during the last hour
     #[arg(long, requires = "job")]
     series: bool,
-    /// Show the peak lag of each job during the last hour
+    /// Without JOB, show the peak lag of each job during the last hour
     #[arg(long, conflicts_with_all = ["job", "watch", "series"])]
     lags: bool,
 }

@@ -48,7 +48,7 @@ impl TargetView {
 ///
 /// # Errors
 /// The job was written by a newer release of `peer`, and this release cannot parse it.
-pub(super) fn readable_spec(record: &JobRecord) -> Result<JobSpec, CommandError> {
+pub(super) fn parse_stored_spec(record: &JobRecord) -> Result<JobSpec, CommandError> {
     let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     serde_json::from_value::<JobSpec>(spec).map_err(|error| {
         CommandError::invalid(Fault::new(

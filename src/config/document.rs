@@ -86,12 +86,8 @@ impl<'t, 'a> Section<'t, 'a> {
         let path = self.full_key(key);
         let Some(node) = self.node(key) else { return Vec::new() };
         let Some(items) = node.get_ref().as_array() else {
-            faults.wrong_type(
-                &path,
-                node,
-                &format!("an array of tables, `[[{path}]]`"),
-                &format!("[[{path}]]"),
-            );
+            let fix = format!("[[{path}]]");
+            faults.wrong_type(&path, node, &format!("an array of tables, `{fix}`"), &fix);
             return Vec::new();
         };
         let open = |(at, item): (usize, &'t Node<'a>)| Self::new(format!("{path}[{}]", at + 1), item, known, faults);
@@ -160,14 +156,17 @@ impl<'t, 'a> Section<'t, 'a> {
 
     /// Reads a string. `example` is a valid value to show in errors.
     pub(crate) fn text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Located<String>> {
-        let node = self.node(key)?;
-        match node.get_ref().as_str() {
-            Some(text) => Some(self.found(key, node, text.to_owned())),
-            None => {
-                faults.wrong_type(&self.full_key(key), node, "a string", &format!("{key} = \"{example}\""));
-                None
-            }
-        }
+        let fix = format!("{key} = \"{example}\"");
+        self.text_of(key, self.node(key)?, &fix, faults)
+    }
+
+    /// Reads a node that must be a string.
+    fn text_of(&self, key: &str, node: &Node<'_>, fix: &str, faults: &mut FaultList) -> Option<Located<String>> {
+        let Some(text) = node.get_ref().as_str() else {
+            faults.wrong_type(&self.full_key(key), node, "a string", fix);
+            return None;
+        };
+        Some(self.found(key, node, text.to_owned()))
     }
 
     /// Reads an optional string, which must not be empty.
@@ -178,18 +177,14 @@ impl<'t, 'a> Section<'t, 'a> {
 
     /// Reads a required string, which must not be empty.
     pub(crate) fn required_text(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<Located<String>> {
+        let fix = format!("{key} = \"{example}\"");
         if self.node(key).is_none() {
-            faults.missing(&self.full_key(key), self.at, "a string", &format!("{key} = \"{example}\""));
+            faults.missing(&self.full_key(key), self.at, "a string", &fix);
             return None;
         }
         let found = self.text(key, example, faults)?;
         if found.value.is_empty() {
-            faults.value(
-                &found,
-                "an empty string",
-                "a non-empty string",
-                &format!("{key} = \"{example}\""),
-            );
+            faults.value(&found, "an empty string", "a non-empty string", &fix);
             return None;
         }
         Some(found)
@@ -277,6 +272,14 @@ impl<'t, 'a> Section<'t, 'a> {
         lookup_choice(&found.value, choices)
     }
 
+    pub(crate) fn choice_or_default<T: Copy + Default>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> T {
+        self.choice(key, choices, faults).unwrap_or_default()
+    }
+
+    pub(crate) fn flag_or(&self, key: &str, default: bool, faults: &mut FaultList) -> bool {
+        self.flag(key, faults).map_or(default, |found| found.value)
+    }
+
     pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Located<bool>> {
         let node = self.node(key)?;
         match node.get_ref().as_bool() {
@@ -299,10 +302,7 @@ impl<'t, 'a> Section<'t, 'a> {
         let mut texts = Vec::new();
         for (at, item) in items.iter().enumerate() {
             let name = format!("{key}[{}]", at + 1);
-            match item.get_ref().as_str() {
-                Some(text) => texts.push(self.found(&name, item, text.to_owned())),
-                None => faults.wrong_type(&self.full_key(&name), item, "a string", &fix),
-            }
+            texts.extend(self.text_of(&name, item, &fix, faults));
         }
         Some(texts)
     }
@@ -317,10 +317,8 @@ impl<'t, 'a> Section<'t, 'a> {
         let mut map = BTreeMap::new();
         for (name, item) in table.iter() {
             let full = format!("{key}.{}", name.get_ref());
-            match item.get_ref().as_str() {
-                Some(text) => drop(map.insert(name.get_ref().to_string(), self.found(&full, item, text.to_owned()))),
-                None => faults.wrong_type(&self.full_key(&full), item, "a string", &fix),
-            }
+            let text = self.text_of(&full, item, &fix, faults);
+            map.extend(text.map(|text| (name.get_ref().to_string(), text)));
         }
         Some(map)
     }

@@ -52,11 +52,7 @@ impl FaultList {
     pub(crate) const OUTSIDE: usize = usize::MAX;
 
     pub(crate) fn new(text: &str, codes: Codes) -> Self {
-        let starts = text
-            .bytes()
-            .enumerate()
-            .filter(|(_, byte)| *byte == b'\n')
-            .map(|(at, _)| at + 1);
+        let starts = text.match_indices('\n').map(|(at, _)| at + 1);
         let lines = std::iter::once(0).chain(starts).collect();
         Self {
             lines,
@@ -112,6 +108,11 @@ impl FaultList {
     /// Like [`Self::value`], and quotes the string as the value that was found.
     pub(crate) fn invalid_text(&mut self, text: &Located<String>, expected: &str, fix: &str) {
         self.value(text, &format!("`{}`", text.value), expected, fix);
+    }
+
+    /// Like [`Self::invalid_text`], but escapes quotes and control characters.
+    pub(crate) fn invalid_escaped(&mut self, text: &Located<String>, expected: &str, fix: &str) {
+        self.value(text, &format!("`{}`", text.value.escape_debug()), expected, fix);
     }
 
     /// Like [`Self::value`], but takes the key and position directly, for a fault that is not about one parsed value.

@@ -45,8 +45,6 @@ const CHUNK_ROWS: (u64, u64) = (0, 1_000_000);
 /// Bounds of `source.relay`. At the maximum, the relay log has about 16,000 files.
 const RELAY_BYTES: (u64, u64) = (1 << 20, 1 << 40);
 
-pub(crate) const ROW_CHECKS: [(&str, RowCheck); 2] = [("key", RowCheck::Key), ("image", RowCheck::Image)];
-
 const ROOT_KEYS: [&str; 15] = [
     "name",
     "datacenters",
@@ -247,16 +245,9 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
     ]);
     let section = root.section("sink", &known, faults);
     let endpoint = database(&section, &["mysql", "kafka"], address(&section, faults).as_ref(), faults);
-    let existing_table = match section.word("existing_table", &["empty", "truncate", "drop", "merge"], faults) {
-        Some(found) if found.value == "truncate" => ExistingTable::Truncate,
-        Some(found) if found.value == "drop" => ExistingTable::Drop,
-        Some(found) if found.value == "merge" => ExistingTable::Merge,
-        _ => ExistingTable::Empty,
-    };
+    let existing_table = section.choice_or_default("existing_table", ExistingTable::ALL, faults);
     let on_ddl = job_ddl::on_ddl(&section, faults);
-    let on_conflict = section
-        .choice("on_conflict", &OnConflict::WORDS, faults)
-        .unwrap_or(OnConflict::Pause);
+    let on_conflict = section.choice_or_default("on_conflict", OnConflict::ALL, faults);
     let reverse_job = section
         .non_empty_text("reverse_job", "to-shanghai", faults)
         .map(|found| JobName(found.value));
@@ -275,7 +266,7 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
     };
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
-    let drop_triggers = section.flag("drop_triggers", faults).is_some_and(|found| found.value);
+    let drop_triggers = section.flag_or("drop_triggers", false, faults);
     let has_loop_guard = section
         .word("loop", &["refuse", "guard"], faults)
         .is_some_and(|found| found.value == "guard");
@@ -298,15 +289,7 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
 
 fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
     let section = root.section("link", &["compression", "rate", "batch_bytes", "batch_delay"], faults);
-    let compression = section.choice(
-        "compression",
-        &[
-            ("lz4", Compression::Lz4),
-            ("zstd", Compression::Zstd),
-            ("none", Compression::None),
-        ],
-        faults,
-    );
+    let compression = section.choice_or_default("compression", Compression::ALL, faults);
     let rate = section.unit("rate", parse_rate, RATE_FORM, "20 MB/s", faults);
     let batch = section.size("batch_bytes", BATCH_BYTES, "256 KiB", faults);
     let delay = section.unit(
@@ -317,7 +300,7 @@ fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
         faults,
     );
     LinkSpec {
-        compression: compression.unwrap_or(Compression::Lz4),
+        compression,
         rate_bytes: rate.map_or(0, |found| found.value),
         batch_bytes: batch.unwrap_or(LinkSpec::BATCH_BYTES),
         batch_delay_ms: delay.map_or(0, |found| found.value),
@@ -336,7 +319,7 @@ fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) 
     let (usual, usual_bytes) = ApplySpec::default_group(job_kafka::is_kafka(root));
     let transactions = section.number("group_transactions", GROUP_TRANSACTIONS, usual, faults);
     let bytes = section.size("group_bytes", GROUP_BYTES, "8 MiB", faults);
-    let check = section.choice("check", &ROW_CHECKS, faults).unwrap_or(usual_check);
+    let check = section.choice("check", RowCheck::ALL, faults).unwrap_or(usual_check);
     let connections = section.number("connections", CONNECTIONS, ConnectionLimit::default().0, faults);
     ApplySpec {
         group_transactions: transactions.map_or(usual, |found| found.value),

@@ -86,12 +86,7 @@ pub(crate) fn address_list(
     for text in &texts {
         match host_and_port(&text.value) {
             Some(address) if !all.contains(&address) => all.push(address),
-            _ => faults.value(
-                text,
-                &format!("`{}`", text.value.escape_debug()),
-                "HOST:PORT, with each server listed once",
-                &fix,
-            ),
+            _ => faults.invalid_escaped(text, "HOST:PORT, with each server listed once", &fix),
         }
     }
     all
@@ -176,7 +171,7 @@ pub(crate) fn password(section: &Section<'_, '_>, faults: &mut FaultList) -> Opt
             if secrets::is_name(&name.value) {
                 return Some(Secret::Named(name.value));
             }
-            faults.value(&name, &format!("`{}`", name.value.escape_debug()), secrets::NAME_FORM, FIX);
+            faults.invalid_escaped(&name, secrets::NAME_FORM, FIX);
             None
         }
         _ => {
@@ -237,7 +232,7 @@ fn tls(section: &Section<'_, '_>, faults: &mut FaultList) -> Tls {
         if secrets::fingerprint(&pinned.value).is_none() {
             let expected = "`sha256:` and the 64 hexadecimal digits that `peer check` prints";
             let fix = format!("certificate = \"{CERTIFICATE_EXAMPLE}\"");
-            faults.value(pinned, &format!("`{}`", pinned.value.escape_debug()), expected, &fix);
+            faults.invalid_escaped(pinned, expected, &fix);
         }
     }
     Tls {

@@ -57,7 +57,7 @@ const TOPIC_CHARACTERS: &str = "up to 249 letters, digits, `.`, `_` and `-`";
 
 /// Reads the options of records. The name of the job is the default prefix of its topics.
 pub(crate) fn record_spec(sink: &Section<'_, '_>, job: &str, faults: &mut FaultList) -> RecordSpec {
-    let format = choice(sink, "format", RecordFormat::ALL, faults);
+    let format = sink.choice_or_default("format", RecordFormat::ALL, faults);
     refuse_other_formats(sink, format, faults);
     let parse = |text: &str| is_topic_name(text).then(|| text.to_owned());
     let prefix = sink.unit("topic_prefix", parse, TOPIC_CHARACTERS, "shop", faults);
@@ -67,10 +67,10 @@ pub(crate) fn record_spec(sink: &Section<'_, '_>, job: &str, faults: &mut FaultL
         topic_prefix: prefix.map_or_else(|| job.to_owned(), |found| found.value),
         format,
         topic: topic.map(|found| found.value).unwrap_or_default(),
-        partition: choice(sink, "partition", Partitioning::ALL, faults),
+        partition: sink.choice_or_default("partition", Partitioning::ALL, faults),
         partition_columns: column_lists(sink, "partition_columns", faults),
         key_columns: column_lists(sink, "key_columns", faults),
-        oversized: choice(sink, "oversized", Oversized::ALL, faults),
+        oversized: sink.choice_or_default("oversized", Oversized::ALL, faults),
         debezium: debezium(sink, faults),
         canal: canal(sink, faults),
         maxwell: maxwell(sink, faults),
@@ -93,25 +93,25 @@ fn debezium(sink: &Section<'_, '_>, faults: &mut FaultList) -> DebeziumSpec {
     let section = &sink.section("debezium", &DEBEZIUM_KEYS, faults);
     let default = DebeziumSpec::default();
     DebeziumSpec {
-        compat: choice(section, "compat", DebeziumVersion::ALL, faults),
-        schemas: flag(section, "schemas", default.schemas, faults),
-        tombstones: flag(section, "tombstones", default.tombstones, faults),
-        truncates: flag(section, "truncates", default.truncates, faults),
-        schema_changes: flag(section, "schema_changes", default.schema_changes, faults),
-        transactions: flag(section, "transactions", default.transactions, faults),
+        compat: section.choice_or_default("compat", DebeziumVersion::ALL, faults),
+        schemas: section.flag_or("schemas", default.schemas, faults),
+        tombstones: section.flag_or("tombstones", default.tombstones, faults),
+        truncates: section.flag_or("truncates", default.truncates, faults),
+        schema_changes: section.flag_or("schema_changes", default.schema_changes, faults),
+        transactions: section.flag_or("transactions", default.transactions, faults),
         heartbeat_ms: heartbeat_ms(section, faults),
-        query: flag(section, "query", default.query, faults),
-        comments: flag(section, "comments", default.comments, faults),
-        source_types: flag(section, "source_types", default.source_types, faults),
-        headers: choice(section, "headers", ContextHeaders::ALL, faults),
-        names: choice(section, "names", NameAdjustment::ALL, faults),
-        decimal: choice(section, "decimal", DecimalMode::ALL, faults),
-        unsigned: choice(section, "unsigned", UnsignedMode::ALL, faults),
-        binary: choice(section, "binary", BinaryMode::ALL, faults),
-        time: choice(section, "time", TimeMode::ALL, faults),
-        tinyint1_as_bool: flag(section, "tinyint1_as_bool", default.tinyint1_as_bool, faults),
-        null_as_default: flag(section, "null_as_default", default.null_as_default, faults),
-        lossy_times: flag(section, "lossy_times", default.lossy_times, faults),
+        query: section.flag_or("query", default.query, faults),
+        comments: section.flag_or("comments", default.comments, faults),
+        source_types: section.flag_or("source_types", default.source_types, faults),
+        headers: section.choice_or_default("headers", ContextHeaders::ALL, faults),
+        names: section.choice_or_default("names", NameAdjustment::ALL, faults),
+        decimal: section.choice_or_default("decimal", DecimalMode::ALL, faults),
+        unsigned: section.choice_or_default("unsigned", UnsignedMode::ALL, faults),
+        binary: section.choice_or_default("binary", BinaryMode::ALL, faults),
+        time: section.choice_or_default("time", TimeMode::ALL, faults),
+        tinyint1_as_bool: section.flag_or("tinyint1_as_bool", default.tinyint1_as_bool, faults),
+        null_as_default: section.flag_or("null_as_default", default.null_as_default, faults),
+        lossy_times: section.flag_or("lossy_times", default.lossy_times, faults),
     }
 }
 
@@ -119,9 +119,9 @@ fn canal(sink: &Section<'_, '_>, faults: &mut FaultList) -> CanalSpec {
     let section = &sink.section("canal", &["schema_changes", "enum_as", "zero_dates"], faults);
     let default = CanalSpec::default();
     CanalSpec {
-        schema_changes: flag(section, "schema_changes", default.schema_changes, faults),
-        enum_as: choice(section, "enum_as", EnumMode::ALL, faults),
-        zero_dates: choice(section, "zero_dates", ZeroDates::ALL, faults),
+        schema_changes: section.flag_or("schema_changes", default.schema_changes, faults),
+        enum_as: section.choice_or_default("enum_as", EnumMode::ALL, faults),
+        zero_dates: section.choice_or_default("zero_dates", ZeroDates::ALL, faults),
     }
 }
 
@@ -137,12 +137,12 @@ fn maxwell(sink: &Section<'_, '_>, faults: &mut FaultList) -> MaxwellSpec {
     let section = &sink.section("maxwell", &keys, faults);
     let default = MaxwellSpec::default();
     MaxwellSpec {
-        schema_changes: flag(section, "schema_changes", default.schema_changes, faults),
-        bootstrap: flag(section, "bootstrap", default.bootstrap, faults),
-        query: flag(section, "query", default.query, faults),
-        position: flag(section, "position", default.position, faults),
-        primary_key: flag(section, "primary_key", default.primary_key, faults),
-        zero_dates: choice(section, "zero_dates", ZeroDates::ALL, faults),
+        schema_changes: section.flag_or("schema_changes", default.schema_changes, faults),
+        bootstrap: section.flag_or("bootstrap", default.bootstrap, faults),
+        query: section.flag_or("query", default.query, faults),
+        position: section.flag_or("position", default.position, faults),
+        primary_key: section.flag_or("primary_key", default.primary_key, faults),
+        zero_dates: section.choice_or_default("zero_dates", ZeroDates::ALL, faults),
     }
 }
 
@@ -178,14 +178,6 @@ fn column_lists(sink: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Co
         }
     }
     lists
-}
-
-fn flag(section: &Section<'_, '_>, key: &str, default: bool, faults: &mut FaultList) -> bool {
-    section.flag(key, faults).map_or(default, |found| found.value)
-}
-
-fn choice<T: Copy + Default>(section: &Section<'_, '_>, key: &str, all: &[(&str, T)], faults: &mut FaultList) -> T {
-    section.choice(key, all, faults).unwrap_or_default()
 }
 
 #[cfg(test)]

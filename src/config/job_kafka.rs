@@ -46,10 +46,6 @@ const CODECS: [(&str, RecordCompression); 5] = [
     ("gzip", RecordCompression::Gzip),
     ("none", RecordCompression::None),
 ];
-const LARGE_TRANSACTIONS: [(&str, LargeTransactionPolicy); 2] = [
-    ("split", LargeTransactionPolicy::Split),
-    ("whole", LargeTransactionPolicy::Whole),
-];
 
 /// Bounds of `transaction_timeout`. Brokers also enforce their own maximum, which is 15 minutes by default. `TIMEOUT_MS_DEFAULT`
 /// matches the default of Kafka's own clients.
@@ -94,9 +90,7 @@ pub(crate) fn sink(root: &Section<'_, '_>, job: &str, faults: &mut FaultList) ->
             meta_topic: name(&section, "meta_topic", faults).unwrap_or_else(|| format!("peer.{job}")),
             transactional_id_prefix: name(&section, "transactional_id_prefix", faults).unwrap_or_default(),
             transaction_timeout_ms: timeout.map_or(TIMEOUT_MS_DEFAULT, |found| found.value),
-            large_transactions: section
-                .choice("large_transactions", &LARGE_TRANSACTIONS, faults)
-                .unwrap_or(LargeTransactionPolicy::Split),
+            large_transactions: section.choice_or_default("large_transactions", LargeTransactionPolicy::ALL, faults),
             compression: section
                 .choice("compression", &CODECS, faults)
                 .unwrap_or(RecordCompression::Lz4),
@@ -154,7 +148,7 @@ fn topics(sink: &Section<'_, '_>, faults: &mut FaultList) -> TopicSettings {
         .text_map("config", "{ \"cleanup.policy\" = \"compact\" }", faults)
         .unwrap_or_default();
     TopicSettings {
-        create: section.flag("create", faults).is_none_or(|found| found.value),
+        create: section.flag_or("create", true, faults),
         partitions: section
             .number("partitions", (1, 10_000), 6, faults)
             .and_then(|found| found.value.try_into().ok()),
@@ -171,12 +165,7 @@ fn name(section: &Section<'_, '_>, key: &str, faults: &mut FaultList) -> Option<
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if found.value.len() > NAME_BYTES_MAX || found.value.starts_with("__") || !found.value.chars().all(is_allowed) {
         let expected = format!("at most {NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`, not beginning with `__`");
-        faults.value(
-            &found,
-            &format!("`{}`", found.value.escape_debug()),
-            &expected,
-            &format!("{key} = \"team.peer\""),
-        );
+        faults.invalid_escaped(&found, &expected, &format!("{key} = \"team.peer\""));
     }
     Some(found.value)
 }

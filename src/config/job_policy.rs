@@ -115,7 +115,7 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
     }
 }
 
-fn ms_or(found: Option<&Located<Duration>>, default: u64) -> u64 {
+pub(super) fn ms_or(found: Option<&Located<Duration>>, default: u64) -> u64 {
     found.map_or(default, |found| u64::try_from(found.value.as_millis()).unwrap_or(u64::MAX))
 }
 

@@ -4,8 +4,8 @@
 
 use crate::config::document::lookup_choice;
 use crate::config::fault_list::{FaultList, JOB};
-use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, CONNECTIONS, GROUP_BYTES, GROUP_TRANSACTIONS, ROW_CHECKS};
-use crate::core::apply::conflict::OnConflict;
+use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, CONNECTIONS, GROUP_BYTES, GROUP_TRANSACTIONS};
+use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::fault::Faults;
 use crate::core::job::setting::Setting;
 use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
@@ -76,14 +76,14 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             )
         }
         "apply.check" => (
-            lookup_choice(value, &ROW_CHECKS).map(Setting::Check),
+            lookup_choice(value, RowCheck::ALL).map(Setting::Check),
             "key or image".to_owned(),
             "image",
         ),
         "sink.on_conflict" => {
             let expected = "pause, source-wins, target-wins or newest".to_owned();
             (
-                lookup_choice(value, &OnConflict::WORDS).map(Setting::OnConflict),
+                lookup_choice(value, OnConflict::ALL).map(Setting::OnConflict),
                 expected,
                 "pause",
             )

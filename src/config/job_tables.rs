@@ -107,7 +107,7 @@ fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> O
         filter,
         columns,
         to,
-        merge: block.flag("merge", faults).is_some_and(|found| found.value),
+        merge: block.flag_or("merge", false, faults),
     };
     Some((rule, place))
 }

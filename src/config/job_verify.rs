@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
+use crate::config::job_policy::ms_or;
 use crate::core::verify::continuous::ContinuousSpec;
 
 /// Bounds of `verify.rate`, in rows per second. The maximum keeps continuous verification a light background load. A manual
@@ -37,9 +38,7 @@ pub(crate) fn verify(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<C
     let full_pass = section.time("full_pass", FULL_PASS, "7 d", faults);
     let spec = ContinuousSpec {
         rows_per_s: rate.as_ref().map_or(default.rows_per_s, |found| found.value),
-        full_pass_ms: full_pass.as_ref().map_or(default.full_pass_ms, |found| {
-            u64::try_from(found.value.as_millis()).unwrap_or(u64::MAX)
-        }),
+        full_pass_ms: ms_or(full_pass.as_ref(), default.full_pass_ms),
     };
     mode.is_none_or(|mode| mode.value == "continuous").then_some(spec)
 }

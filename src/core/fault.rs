@@ -121,13 +121,7 @@ impl<'de> Deserialize<'de> for Faults {
         if !body.faults.is_empty() {
             return Ok(Self(body.faults));
         }
-        Ok(Self(vec![Fault {
-            code: body.code,
-            object: body.what,
-            found: body.found,
-            expected: body.expected,
-            fix: body.fix,
-        }]))
+        Ok(Fault::new(body.code, body.what, body.found, body.expected, body.fix).into())
     }
 }
 

@@ -68,6 +68,10 @@ pub struct Member {
 }
 
 impl Member {
+    pub(crate) fn has_name_or_id(&self, text: &str) -> bool {
+        self.name == text || self.id.0 == text
+    }
+
     /// Whether the peer reports that its key file is a peer key instead of the cluster key.
     pub fn has_peer_key(&self) -> bool {
         self.attributes.contains_key("peer_key")

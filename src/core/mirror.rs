@@ -25,7 +25,7 @@ pub(crate) fn mirror(
     if current.is_some_and(|own| own.incarnation > original.incarnation || own.is_alive() && !is_foreign(own)) {
         return None;
     }
-    if !original.is_alive() || Cutover::has_retired(original) {
+    if !original.is_alive() || Cutover::is_retired(original) {
         return purge(current?, actor).ok();
     }
     let spec = effective_spec(original).filter(|_| specs_agree(original))?.1.spec.clone();

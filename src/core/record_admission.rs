@@ -10,7 +10,7 @@ use crate::core::alert::delivery::DeliveryReceipt;
 use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::settings::AlertSettings;
 use crate::core::alert::verdict::VerifyVerdict;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverProceed, SourceViolation};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, SourceViolation};
 use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::{Dot, JobRecord};
 use crate::core::job::register::Register;
@@ -59,7 +59,7 @@ pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
         is_valid::<DeliveryReceipt>,
         is_valid::<Cutover>,
         is_valid::<CutoverAbort>,
-        is_valid::<CutoverProceed>,
+        is_valid::<CutoverApproval>,
         is_valid::<SourceViolation>,
     ];
     if registers.iter().all(|is_valid| is_valid(&record, limit)) {

@@ -216,10 +216,10 @@ impl RestoreOutcome {
     pub(crate) fn of(saved: &JobRecord, current: Option<&JobRecord>) -> Self {
         match current {
             Some(current) if saved.is_alive() && current.incarnation > saved.incarnation => Self::Purged,
-            Some(current) if Cutover::has_retired(current) => Self::Switched,
+            Some(current) if Cutover::is_retired(current) => Self::Switched,
             Some(_) => Self::Kept,
             None if saved.is_alive() && running_cutover(saved).is_some() => Self::SwitchInterrupted,
-            None if saved.is_alive() && !Cutover::has_retired(saved) => Self::Paused,
+            None if saved.is_alive() && !Cutover::is_retired(saved) => Self::Paused,
             None => Self::Restored,
         }
     }
@@ -372,7 +372,7 @@ mod tests {
             at: String::new(),
         };
         for decided in [CutoverPhase::Committed, CutoverPhase::Opened] {
-            assert!(restore(in_phase(&job(), decided), None, &mut actor).is_some_and(|restored| Cutover::has_retired(&restored)));
+            assert!(restore(in_phase(&job(), decided), None, &mut actor).is_some_and(|restored| Cutover::is_retired(&restored)));
         }
         let saved = in_phase(&job(), CutoverPhase::Holding);
         let restored = restore(saved.clone(), None, &mut actor).expect("the name is free");

@@ -1,8 +1,5 @@
 //! A Nomad job as a tree in which each value records its line number. The typed getters track which keys have been read.
 
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -10,6 +7,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::REDACTED;
 use crate::core::nearest_name::nearest;
+use crate::core::object_entries::read_entries;
 use crate::dtle::conversion::Conversion;
 
 /// Maximum nesting depth. DTLE's deepest option is at level 11.
@@ -338,13 +336,10 @@ fn json_node(text: &str, lines: &LineIndex, raw: &RawValue, depth: usize) -> Res
     let content = match raw.get().as_bytes().first() {
         _ if depth > DEPTH_MAX => return Err(syntax_fault(line, "values that are nested too deeply")),
         Some(b'{') => {
-            let RawFields(fields) = serde_json::from_str(raw.get()).map_err(invalid)?;
-            NodeContent::Object(
-                fields
-                    .into_iter()
-                    .map(|(key, raw)| Ok((key, child(raw)?)))
-                    .collect::<Result<_, Fault>>()?,
-            )
+            let mut json = serde_json::Deserializer::from_str(raw.get());
+            let fields: Vec<(String, &RawValue)> = read_entries(&mut json, "an object").map_err(invalid)?;
+            let fields = fields.into_iter().map(|(key, raw)| Ok((key, child(raw)?)));
+            NodeContent::Object(fields.collect::<Result<_, Fault>>()?)
         }
         Some(b'[') => {
             let items: Vec<&RawValue> = serde_json::from_str(raw.get()).map_err(invalid)?;
@@ -353,28 +348,4 @@ fn json_node(text: &str, lines: &LineIndex, raw: &RawValue, depth: usize) -> Res
         _ => NodeContent::Scalar(serde_json::from_str(raw.get()).map_err(invalid)?),
     };
     Ok(DocumentNode { line, content })
-}
-
-/// The fields of an object, including repeated ones, which a map would drop.
-struct RawFields<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for RawFields<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Self(Vec::new()))
-    }
-}
-
-impl<'de> Visitor<'de> for RawFields<'de> {
-    type Value = Self;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(entry) = map.next_entry()? {
-            self.0.push(entry);
-        }
-        Ok(self)
-    }
 }

@@ -104,12 +104,7 @@ impl PlacementRules {
         }
         for spread in &self.spreads {
             file.at(spread.line).item(&format!("{prefix}spread"));
-            spread
-                .value
-                .as_object()
-                .into_iter()
-                .flatten()
-                .for_each(|(key, value)| file.key(key, value));
+            write_keys(&spread.value, file);
         }
     }
 }
@@ -299,12 +294,7 @@ impl Policies<'_> {
             }
             if let Some(policy) = written {
                 conversion.file.at(policy.line).table(table);
-                policy
-                    .value
-                    .as_object()
-                    .into_iter()
-                    .flatten()
-                    .for_each(|(key, value)| conversion.file.key(key, value));
+                write_keys(&policy.value, &mut conversion.file);
             }
         }
     }
@@ -361,4 +351,10 @@ fn stored_level(node: &DocumentNode, below: &[&str]) -> Map<String, Value> {
         );
     }
     fields
+}
+
+fn write_keys(object: &Value, file: &mut JobFile) {
+    for (key, value) in object.as_object().into_iter().flatten() {
+        file.key(key, value);
+    }
 }

@@ -76,9 +76,11 @@ pub struct Profile {
     pub http: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 pub enum Departure {
     /// The peer is leaving permanently.
+    #[strum(serialize = "left")]
     Permanent,
     /// The peer is stopping because of a signal or an error, without an operator having taken it out of service.
     Unplanned,
@@ -165,7 +167,7 @@ impl Fact {
         match self {
             Self::Capacity(capacity) => (CAPACITY.to_owned(), capacity.to_string()),
             Self::Draining(is_draining) => (DRAINING.to_owned(), is_draining.to_string()),
-            Self::Leaving(leaving) => (LEAVING.to_owned(), leaving.as_str().to_owned()),
+            Self::Leaving(leaving) => (LEAVING.to_owned(), leaving.to_string()),
             Self::HasPeerKey(has) => (PEER_KEY.to_owned(), has.to_string()),
             Self::ClusterKey(fingerprint) => (CLUSTER_KEY.to_owned(), fingerprint.clone()),
             Self::Reach(reach) => {
@@ -198,20 +200,9 @@ impl Departure {
         if is_restart { Self::Restart } else { Self::Permanent }
     }
 
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Permanent => "left",
-            Self::Unplanned => "unplanned",
-            Self::Restart => "restart",
-        }
-    }
-
     /// Parses a published value. An unknown value still means that the peer is leaving.
     fn parse(text: &str) -> Self {
-        [Self::Restart, Self::Unplanned]
-            .into_iter()
-            .find(|known| known.as_str() == text)
-            .unwrap_or(Self::Permanent)
+        text.parse().unwrap_or(Self::Permanent)
     }
 }
 

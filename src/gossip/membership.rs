@@ -66,7 +66,7 @@ pub struct Membership {
 }
 
 struct Shared {
-    own: Arc<OwnFacts>,
+    own: Arc<LocalFacts>,
     roster: watch::Receiver<Arc<Vec<Member>>>,
     facts: watch::Receiver<Arc<Vec<PeerFacts>>>,
     heartbeats: watch::Receiver<Arc<BTreeMap<NodeId, u64>>>,
@@ -81,7 +81,7 @@ struct Shared {
 
 /// The facts that this peer publishes. They outlive a restart of the library.
 #[derive(Debug, Default)]
-pub(super) struct OwnFacts {
+pub(super) struct LocalFacts {
     pairs: Mutex<BTreeMap<String, String>>,
     /// Wakes the task that passes the facts to the gossip library.
     pub(super) changed: Notify,
@@ -90,7 +90,7 @@ pub(super) struct OwnFacts {
 impl Membership {
     /// Starts gossip over `endpoint`. Fails if this peer's facts exceed the gossip limits. Must be called within a tokio runtime.
     pub fn start(config: MembershipConfig, endpoint: Endpoint) -> Result<Self, GossipError> {
-        let own = Arc::new(OwnFacts::default());
+        let own = Arc::new(LocalFacts::default());
         own.edit(|pairs| {
             pairs.extend(config.profile.encode());
             pairs.extend([Fact::Capacity(config.capacity).encode()]);
@@ -260,7 +260,7 @@ impl Drop for Shared {
     }
 }
 
-impl OwnFacts {
+impl LocalFacts {
     /// Applies `change` to the facts, unless the result would exceed the gossip limits.
     fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), GossipError> {
         let mut pairs = self.lock();
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn rejected_fact_leaves_others_unchanged() {
-        let own = OwnFacts::default();
+        let own = LocalFacts::default();
         own.edit(|pairs| pairs.extend([Fact::Capacity(3).encode()])).unwrap();
         let before = own.pairs();
         let refused = own.edit(|pairs| {

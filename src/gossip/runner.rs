@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
 use crate::core::member::Member;
-use crate::gossip::membership::{GOSSIP_COMPONENT, MembershipConfig, OwnFacts};
+use crate::gossip::membership::{GOSSIP_COMPONENT, LocalFacts, MembershipConfig};
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
 use crate::telemetry::metrics::COMPONENT_FAILURES;
@@ -59,7 +59,7 @@ pub(super) struct GossipRunner {
     id: NodeId,
     address: SocketAddr,
     transport: GossipTransport,
-    own: Arc<OwnFacts>,
+    own: Arc<LocalFacts>,
     published: Published,
     tracker: Tracker,
     started: Instant,
@@ -76,7 +76,7 @@ impl GossipRunner {
         config: MembershipConfig,
         endpoint: &Endpoint,
         transport: GossipTransport,
-        own: Arc<OwnFacts>,
+        own: Arc<LocalFacts>,
         published: Published,
     ) -> Self {
         let id = endpoint.node_id().clone();

@@ -69,11 +69,8 @@ async fn initial_sync(
         let missing = others.iter().filter(|peer| !compared.contains(&peer.id));
         // Pick the peer with the fewest attempts, so that an unreachable peer does not block comparisons with the others.
         let next = missing.min_by_key(|peer| tries.get(&peer.id).copied().unwrap_or_default());
-        if next.is_none() && !others.is_empty() {
-            first_sync.send_replace(FirstSync::Done);
-            return;
-        }
-        if began.elapsed() >= FIRST_SYNC_MAX && !compared.is_empty() {
+        let is_complete = next.is_none() && !others.is_empty();
+        if is_complete || (began.elapsed() >= FIRST_SYNC_MAX && !compared.is_empty()) {
             first_sync.send_replace(FirstSync::Done);
             return;
         }
@@ -133,7 +130,7 @@ pub async fn run(
             tracing::warn!(%error, "cannot publish the job table hash");
         }
         let peers = Arc::clone(&facts.borrow());
-        if *first_sync.borrow() == FirstSync::Missed && is_known_elsewhere(&peers, &root) {
+        if *first_sync.borrow() == FirstSync::Missed && is_published_by_other_peer(&peers, &root) {
             first_sync.send_replace(FirstSync::Done);
         }
         let is_round = Instant::now() >= next_round;
@@ -180,7 +177,7 @@ impl Failures {
 }
 
 /// Returns whether another live peer publishes the same table hash.
-fn is_known_elsewhere(peers: &[PeerFacts], root: &str) -> bool {
+fn is_published_by_other_peer(peers: &[PeerFacts], root: &str) -> bool {
     let mut others = peers.iter().filter(|peer| !peer.is_self && peer.is_live());
     others.any(|peer| peer.table_root.as_deref() == Some(root))
 }

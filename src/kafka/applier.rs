@@ -30,7 +30,7 @@ use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
 use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::now_us;
-use crate::kafka::owner::KafkaOwner;
+use crate::kafka::owner::FencedWriter;
 use crate::kafka::publisher::Publisher;
 
 /// Minimum interval between the starts of two commits, unless the group is full. It limits the load on the brokers (a guess).
@@ -50,7 +50,7 @@ const ROWS_PER_BATCH: usize = 128;
 pub(super) struct KafkaApplier<'a> {
     client: Option<&'a KafkaClient>,
     sink: &'a KafkaSink,
-    owner: &'a mut KafkaOwner,
+    owner: &'a mut FencedWriter,
     job: &'a ApplyJob,
     report: &'a SinkReporter,
     publisher: Publisher,
@@ -60,7 +60,7 @@ pub(super) struct KafkaApplier<'a> {
     /// The table definitions received before a new job's `Item::Start`.
     first_tables: Vec<TableSchema>,
     group: OpenGroup,
-    unfinished: Option<Unfinished>,
+    unfinished: Option<UnfinishedWork>,
     commit_began_at: Instant,
     committed_at: Instant,
     heartbeat_at: Instant,
@@ -77,14 +77,14 @@ struct OpenGroup {
     transactions: usize,
     rows: u64,
     bytes: u64,
-    /// How long the open Kafka transaction has held `Unfinished` work. A long gap between ticks counts only partly, so that a
+    /// How long the open Kafka transaction has held `UnfinishedWork` work. A long gap between ticks counts only partly, so that a
     /// process freeze is not mistaken for a slow transaction.
     age: Duration,
 }
 
 /// Work that needs more items to complete. The open Kafka transaction contains only this work.
 #[derive(Debug)]
-enum Unfinished {
+enum UnfinishedWork {
     Transaction {
         gtid: TransactionId,
         counts: ChangeCounts,
@@ -99,7 +99,7 @@ impl<'a> KafkaApplier<'a> {
     pub(crate) async fn open(
         client: Option<&'a KafkaClient>,
         sink: &'a KafkaSink,
-        owner: &'a mut KafkaOwner,
+        owner: &'a mut FencedWriter,
         job: &'a ApplyJob,
         report: &'a SinkReporter,
     ) -> Result<Self, KafkaError> {
@@ -220,7 +220,7 @@ impl<'a> KafkaApplier<'a> {
                 ChangeCounts::resuming(self.owner.committed_changes(&part.gtid), &self.owner.progress().tables),
                 0,
             ),
-            Some(Unfinished::Transaction { gtid, counts, bytes }) if gtid == part.gtid && !part.is_first => (counts, bytes),
+            Some(UnfinishedWork::Transaction { gtid, counts, bytes }) if gtid == part.gtid && !part.is_first => (counts, bytes),
             _ => return Err(KafkaError::OutOfOrder("a part of a transaction")),
         };
         if part.is_first && !part.is_last {
@@ -235,7 +235,7 @@ impl<'a> KafkaApplier<'a> {
             rows: counts.seen(),
             bytes,
         }));
-        self.unfinished = Some(Unfinished::Transaction {
+        self.unfinished = Some(UnfinishedWork::Transaction {
             gtid: part.gtid,
             counts,
             bytes,
@@ -310,7 +310,7 @@ impl<'a> KafkaApplier<'a> {
                 .iter()
                 .find(|row| row.table == table.name && !row.is_done)
                 .cloned(),
-            Some(Unfinished::KeylessCopy(row)) if row.table == table.name => Some(row),
+            Some(UnfinishedWork::KeylessCopy(row)) if row.table == table.name => Some(row),
             Some(_) => None,
         }
         .ok_or_else(out_of_order)?;
@@ -319,7 +319,7 @@ impl<'a> KafkaApplier<'a> {
         (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
         copy.rows += chunk.rows.len() as u64;
         if !can_resume && !chunk.is_last {
-            self.unfinished = Some(Unfinished::KeylessCopy(copy));
+            self.unfinished = Some(UnfinishedWork::KeylessCopy(copy));
             return Ok(());
         }
         self.owner.commit_copy(&copy).await?;
@@ -528,7 +528,7 @@ impl<'a> KafkaApplier<'a> {
     async fn limit_unfinished(&mut self) -> Result<(), KafkaError> {
         let limit = self.sink.transaction_timeout();
         let what = match &self.unfinished {
-            Some(Unfinished::Transaction { gtid, counts, .. })
+            Some(UnfinishedWork::Transaction { gtid, counts, .. })
                 if self.sink.large_transactions == LargeTransactionPolicy::Split =>
             {
                 if self.group.bytes >= PART_BYTES || self.group.age >= PROGRESS_INTERVAL.min(limit / 3) {
@@ -538,8 +538,8 @@ impl<'a> KafkaApplier<'a> {
                 }
                 return Ok(());
             }
-            Some(Unfinished::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
-            Some(Unfinished::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
+            Some(UnfinishedWork::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
+            Some(UnfinishedWork::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
                 format!("copy of {}, which has no key", row.table)
             }
             _ => return Ok(()),

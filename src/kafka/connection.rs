@@ -5,7 +5,7 @@
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use crate::core::job::kafka_sink::{KafkaSink, RecordCompression, SaslMechanism};
+use crate::core::job::kafka_sink::{KafkaSink, SaslMechanism};
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode, address};
 use crate::core::stable_hash::hex256;
 use crate::kafka::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
@@ -33,13 +33,7 @@ pub(crate) async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError>
 pub(super) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
     ProducerSettings {
         transactional_id: sink.transactional_id(),
-        compression: match sink.compression {
-            RecordCompression::None => "none",
-            RecordCompression::Lz4 => "lz4",
-            RecordCompression::Snappy => "snappy",
-            RecordCompression::Gzip => "gzip",
-            RecordCompression::Zstd => "zstd",
-        },
+        compression: sink.compression.into(),
         transaction_timeout: sink.transaction_timeout(),
         record_bytes_max: sink.message_bytes(),
     }

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::{MetaContent, MetaRecord, TAKEOVER};
-use crate::kafka::client::cluster::{KafkaClient, ReadEnd};
+use crate::kafka::client::cluster::{KafkaClient, ReadLimit};
 use crate::kafka::client::error::ClientError;
 use crate::kafka::client::producer::KafkaProducer;
 use crate::kafka::connection::producer_settings;
@@ -26,7 +26,7 @@ pub(super) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaC
         return Ok(MetaContent::default());
     };
     topic[0].validate(Some(&found))?;
-    let values = client.read_compacted(&sink.meta_topic, ReadEnd::Stable).await?;
+    let values = client.read_compacted(&sink.meta_topic, ReadLimit::Stable).await?;
     let writer = values
         .get(TAKEOVER)
         .and_then(|mark| serde_json::from_slice::<(String, u64)>(mark).ok());
@@ -63,7 +63,7 @@ impl MetaWriter {
             .send(&topic, 0, Some(TAKEOVER.into()), Some(mark.clone()), Vec::new())
             .await?;
         producer.commit().await?;
-        let values = client.read_compacted(&topic, ReadEnd::HighWatermark).await?;
+        let values = client.read_compacted(&topic, ReadLimit::HighWatermark).await?;
         if values.get(TAKEOVER) != Some(&mark) {
             return Err(ClientError::Fenced(
                 format!(

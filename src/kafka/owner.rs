@@ -22,14 +22,14 @@ use crate::kafka::record_writer::RecordWriter;
 use crate::kafka::topics::{self, RequiredTopic};
 
 #[derive(Debug)]
-pub(super) struct KafkaOwner {
+pub(super) struct FencedWriter {
     writer: MetaWriter,
     fence: FenceRecord,
     progress: Progress,
     split: SplitTransactions,
 }
 
-impl KafkaOwner {
+impl FencedWriter {
     /// Takes the job over (docs/algorithms/kafka.md#takeover).
     pub(crate) async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
         // Check the fence first. Taking over the producer fences the current owner, which must not happen if this peer is not

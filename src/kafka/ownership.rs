@@ -97,7 +97,7 @@ impl OwnershipStore for KafkaOwnership {
         })
     }
 
-    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, KafkaError> {
+    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, KafkaError> {
         let found = self
             .read(&request.job)
             .await?

@@ -22,7 +22,7 @@ use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::connect;
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::MetaWriter;
-use crate::kafka::owner::KafkaOwner;
+use crate::kafka::owner::FencedWriter;
 use crate::kafka::ownership::KafkaOwnership;
 
 /// Delay after the producer is fenced, before the fence is read again. A new owner needs up to 1.4 s (measured) to abort the open
@@ -35,7 +35,7 @@ pub(crate) struct KafkaTarget {
     sink: KafkaSink,
     /// `None` if the records go to standard output.
     client: Option<KafkaClient>,
-    owner: KafkaOwner,
+    owner: FencedWriter,
 }
 
 impl Sink for KafkaTarget {
@@ -48,7 +48,7 @@ impl Sink for KafkaTarget {
 
     /// Checks nothing. The topics depend on the source's tables, so they are checked later, once the tables are known and before
     /// anything is written.
-    async fn examine(_: &KafkaSink, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(_: &KafkaSink, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         Ok(Vec::new())
     }
 
@@ -74,7 +74,7 @@ impl Sink for KafkaTarget {
     async fn acquire(spec: &KafkaSink, request: AcquireRequest) -> Result<Self, FlowError> {
         let sink = spec.clone();
         if sink.is_stdout {
-            let owner = KafkaOwner::from_writer(MetaWriter::for_stdout(), request).await?;
+            let owner = FencedWriter::from_writer(MetaWriter::for_stdout(), request).await?;
             return Ok(Self {
                 sink,
                 client: None,
@@ -82,7 +82,7 @@ impl Sink for KafkaTarget {
             });
         }
         let client = connect(&sink).await?;
-        let owner = pause_if_fenced(KafkaOwner::acquire(&client, &sink, request).await).await?;
+        let owner = pause_if_fenced(FencedWriter::acquire(&client, &sink, request).await).await?;
         Ok(Self {
             sink,
             client: Some(client),
@@ -103,7 +103,7 @@ impl Sink for KafkaTarget {
     }
 
     fn previous_crashes(&self) -> u32 {
-        self.owner.fence().deaths()
+        self.owner.fence().crash_count()
     }
 
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {

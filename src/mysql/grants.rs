@@ -137,9 +137,7 @@ impl Grants {
 
     /// Whether the privilege is granted on a scope in GRANT syntax: `*.*` or `` `pattern`.* ``.
     pub(crate) fn has_scope(&self, privilege: &str, scope: &str) -> bool {
-        let pattern = scope
-            .strip_suffix(".*")
-            .and_then(|name| name.strip_prefix('`')?.strip_suffix('`'));
+        let pattern = schema_pattern_of(scope);
         // Build a sample schema name from the pattern. Only a grant pattern that is at least as broad can match this name.
         let sample = pattern.map(|pattern| pattern.replace("``", "`").replace('%', "\u{1}").replace('\\', ""));
         sample.map_or_else(|| self.has_global(privilege), |schema| self.has(privilege, &schema))
@@ -187,11 +185,14 @@ fn specificity(pattern: &str) -> usize {
     usize::MAX
 }
 
+/// Returns the schema pattern of a grant on a whole schema, without the enclosing backticks.
+fn schema_pattern_of(object: &str) -> Option<&str> {
+    object.strip_prefix('`')?.strip_suffix("`.*")
+}
+
 /// Whether the object is this whole schema, or a pattern that matches it.
 fn is_schema(object: &str, schema: &str) -> bool {
-    let pattern = object
-        .strip_suffix(".*")
-        .and_then(|name| name.strip_prefix('`')?.strip_suffix('`'));
+    let pattern = schema_pattern_of(object);
     pattern.is_some_and(|pattern| {
         let pattern: Vec<char> = pattern.replace("``", "`").chars().collect();
         let name: Vec<char> = schema.chars().collect();

@@ -18,7 +18,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::supervision::PeerStage;
 use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
-use crate::node::parts::RunningNode;
+use crate::node::startup::RunningNode;
 use crate::node::{Mode, disable_core_dumps, ports};
 use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;

@@ -1,7 +1,7 @@
 //! Reloads the cluster key while the peer runs, so that key rotation needs no restart. To rotate the key, an operator runs
 //! `peer keygen --rotate` on one machine and copies the file to the others.
 //!
-//! Started by `parts`. It polls the file, because copies, mounted secrets and editors all replace it differently. Existing
+//! Started by `startup`. It polls the file, because copies, mounted secrets and editors all replace it differently. Existing
 //! connections are kept; new connections present and require the new certificates.
 
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Remembers the other members across restarts. A restarted peer can then find its cluster without a seed, and knows that it must
 //! synchronise before acting on its old job table.
 //!
-//! Started by `parts`. It reads from gossip, and writes to the store only when a member joins, changes its address or leaves.
+//! Started by `startup`. It reads from gossip, and writes to the store only when a member joins, changes its address or leaves.
 
 use std::sync::Arc;
 

@@ -43,7 +43,7 @@ pub(super) struct AdaptiveWindow {
     /// Bytes in flight that maintain the target delay.
     window: f64,
     growth: f64,
-    floor: Floor,
+    floor: WindowFloor,
     /// The temporarily reduced window during a probe, which is an epoch that tests whether the queue drains. `None` outside a
     /// probe.
     probe: Option<f64>,
@@ -57,7 +57,7 @@ pub(super) struct AdaptiveWindow {
 
 /// The lower bound of the window. Without it, flows that back off only on loss would starve this flow.
 #[derive(Clone, Debug)]
-enum Floor {
+enum WindowFloor {
     /// The last probe drained the queue.
     Fixed(f64),
     /// Other traffic keeps the queue full, so Cubic sets the bound.
@@ -95,7 +95,7 @@ impl AdaptiveWindow {
         Self {
             window: WINDOW_INITIAL,
             growth: GROWTH_MAX,
-            floor: Floor::Fixed(0.0),
+            floor: WindowFloor::Fixed(0.0),
             probe: None,
             probed_at: now,
             minimums: [Duration::MAX].into(),
@@ -115,7 +115,7 @@ impl AdaptiveWindow {
     }
 
     pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, is_app_limited: bool, rtt: &RttEstimator) {
-        if let Floor::Competing(cubic) = &mut self.floor {
+        if let WindowFloor::Competing(cubic) = &mut self.floor {
             cubic.on_ack(now, sent, bytes, is_app_limited, rtt);
         }
         let round_trip = now.saturating_duration_since(sent);
@@ -135,7 +135,7 @@ impl AdaptiveWindow {
 
     /// `lost_bytes` is 0 for an explicit congestion notification.
     pub(super) fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
-        if let Floor::Competing(cubic) = &mut self.floor {
+        if let WindowFloor::Competing(cubic) = &mut self.floor {
             cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
         }
         if is_persistent {
@@ -155,8 +155,8 @@ impl AdaptiveWindow {
 
     fn steady_window(&self) -> f64 {
         self.window.max(match &self.floor {
-            Floor::Fixed(bytes) => *bytes,
-            Floor::Competing(cubic) => cubic.window() as f64,
+            WindowFloor::Fixed(bytes) => *bytes,
+            WindowFloor::Competing(cubic) => cubic.window() as f64,
         })
     }
 
@@ -173,7 +173,7 @@ impl AdaptiveWindow {
     }
 
     fn limit_floor(&mut self, bytes_max: f64) {
-        if let Floor::Fixed(bytes) = &mut self.floor {
+        if let WindowFloor::Fixed(bytes) = &mut self.floor {
             *bytes = bytes.min(bytes_max);
         }
     }
@@ -220,14 +220,14 @@ impl AdaptiveWindow {
     fn end_probe(&mut self, now: Instant, is_drained: bool, product: f64) {
         if is_drained {
             self.window = self.window.max(product);
-            self.floor = Floor::Fixed(self.window * DECREASE);
-        } else if matches!(self.floor, Floor::Fixed(_)) {
+            self.floor = WindowFloor::Fixed(self.window * DECREASE);
+        } else if matches!(self.floor, WindowFloor::Fixed(_)) {
             let mut config = CubicConfig::default();
             config.initial_window((self.steady_window() / DECREASE) as u64);
             let mut cubic = Cubic::new(Arc::new(config), now, self.mtu);
             // Report a congestion event, so that Cubic leaves slow start at the current window.
             cubic.on_congestion_event(now, now, false, 0);
-            self.floor = Floor::Competing(Box::new(cubic));
+            self.floor = WindowFloor::Competing(Box::new(cubic));
         }
     }
 }

@@ -3,7 +3,6 @@
 //! `node` creates one per peer. Gossip and flow use it to open and accept streams. Every wait has a timeout. QUIC configuration
 //! is in `quic`, and admission is in `accept` and `hello`.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -134,15 +133,6 @@ impl IncomingStreams {
     }
 }
 
-impl fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Endpoint")
-            .field("local", &self.shared.local)
-            .field("addr", &self.shared.local_addr)
-            .finish()
-    }
-}
-
 impl Endpoint {
     /// Binds the port and starts to accept. Needs a tokio runtime.
     ///
@@ -156,21 +146,12 @@ impl Endpoint {
             reason: error.to_string(),
         };
         let local_addr = endpoint.local_addr().map_err(bind_error)?;
-        let EndpointConfig {
-            advertise,
-            node_id,
-            cluster_name,
-            wire_version,
-            congestion,
-            revoked,
-            ..
-        } = config;
         let revocations = RevocationFilter::default();
-        revocations.set_list(revoked);
+        revocations.set_list(config.revoked);
         let local = LocalIdentity {
-            node_id,
-            cluster_name,
-            wire_version,
+            node_id: config.node_id,
+            cluster_name: config.cluster_name,
+            wire_version: config.wire_version,
             send_window_max: windows.send_bytes,
             revocations,
         };
@@ -191,11 +172,11 @@ impl Endpoint {
         let shared = Shared {
             endpoint,
             client: Mutex::new(client),
-            congestion,
+            congestion: config.congestion,
             windows,
             local,
             local_addr,
-            advertise,
+            advertise: config.advertise,
             links,
             stop,
             tasks,

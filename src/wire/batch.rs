@@ -130,7 +130,7 @@ struct ChunkHead {
 }
 
 /// State that a link reuses across batches: the compressor's hash table and the uncompressed buffer.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct BatchEncoder {
     compressor: Compressor,
     plain: Vec<u8>,

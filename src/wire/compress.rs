@@ -41,14 +41,6 @@ pub struct Compressor {
     zstd: Option<zstd::bulk::Compressor<'static>>,
 }
 
-impl std::fmt::Debug for Compressor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Compressor")
-            .field("scratch_bytes", &self.scratch.len())
-            .finish()
-    }
-}
-
 impl Default for Compressor {
     fn default() -> Self {
         Self {

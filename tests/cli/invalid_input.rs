@@ -7,11 +7,10 @@ use std::process::Output;
 use std::time::Duration;
 
 use support::accounts;
+use support::cluster::TestCluster;
 use support::guard;
-use support::job::JobFile;
 use support::peers::{PeerGroup, TestPeer, peer_command};
-use support::schema::TestSchema;
-use support::servers::{self, servers};
+use support::servers::servers;
 use support::wait::until;
 
 fn output_text(output: &Output) -> String {
@@ -54,19 +53,11 @@ fn start_refused(args: &str) -> Output {
     child.wait_with_output().unwrap()
 }
 
+/// For tests that need no database, and therefore no `TestCluster`.
 fn one_peer(word: &str) -> PeerGroup {
     let mut peers = PeerGroup::new(word);
     peers.add("one", "dc1", &[]);
     peers
-}
-
-/// One peer may run both tasks.
-fn unconstrained_job(name: &str) -> JobFile {
-    JobFile {
-        source_site: None,
-        sink_site: None,
-        ..JobFile::new(name)
-    }
 }
 
 /// Without the check, which would refuse it at once: here the job itself tells.
@@ -120,36 +111,30 @@ fn p10_all_job_file_errors_are_reported_at_once() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p10_wrong_password_error_names_the_account() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new("password"));
-    let peers = one_peer("password");
-    let text = unconstrained_job("password").text(&schema, &["t"]);
+    let cluster = TestCluster::builder("password").tables(&["t"]).one_peer().build();
     let wrong = accounts::login_with(servers().source, accounts::SOURCE, "wrong-secret");
-    let text = accounts::with_login(&text, accounts::SOURCE, &wrong);
-    let file = write("password.toml", &text);
-    let output = submit_and_wait(peers.any(), &file, "20s");
+    let file = cluster.rewritten_file(|text| accounts::with_login(text, accounts::SOURCE, &wrong));
+    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
     assert_refused(&output, 1, &[accounts::SOURCE, &servers().source.port.to_string()]);
     assert!(
         !output_text(&output).contains("wrong-secret"),
         "a password is printed: {}",
         output_text(&output)
     );
-    assert!(!peers.any().log().contains("wrong-secret"), "a password is in the log");
+    assert!(
+        !cluster.peers.any().log().contains("wrong-secret"),
+        "a password is in the log"
+    );
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p10_waiting_job_reports_its_unreachable_database() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new("unreachable"));
-    let peers = one_peer("unreachable");
-    let text = unconstrained_job("unreachable")
-        .text(&schema, &["t"])
-        .replace(&format!("port = {}", servers().target.port), "port = 1");
-    let file = write("unreachable.toml", &text);
-    let output = submit_and_wait(peers.any(), &file, "4s");
+    let cluster = TestCluster::builder("unreachable").tables(&["t"]).one_peer().build();
+    let file = cluster.edited_file(&[(&format!("port = {}", servers().target.port), "port = 1")]);
+    let output = submit_and_wait(cluster.peers.any(), &file, "4s");
     assert_refused(&output, 1, &["127.0.0.1:1", "PEER1301"]);
-    let status = peers.any().status("unreachable").unwrap();
+    let status = cluster.status();
     assert_eq!(status["state"], "starting", "{status:#}");
     assert_eq!(status["errors"][0]["code"], "PEER1301", "{status:#}");
 }
@@ -157,39 +142,30 @@ fn p10_waiting_job_reports_its_unreachable_database() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p10_missing_table_is_reported() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new("missing"));
-    let peers = one_peer("missing");
-    let file = write(
-        "missing.toml",
-        &unconstrained_job("missing").text(&schema, &["no_such_table"]),
-    );
-    let output = submit_and_wait(peers.any(), &file, "20s");
+    let cluster = TestCluster::builder("missing").one_peer().build();
+    let file = cluster.file_of(&["no_such_table"]);
+    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
     assert_refused(&output, 1, &["no_such_table"]);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p10_source_without_a_row_binlog_is_refused() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new("nogtid"));
     let flags = [
         "--gtid-mode=OFF",
         "--enforce-gtid-consistency=OFF",
         "--binlog-format=STATEMENT",
     ];
-    let odd = servers::start("nogtid", &flags);
-    let base = &schema.base;
-    runtime.block_on(odd.run(&[
-        &format!("CREATE DATABASE {base}"),
-        &format!("CREATE TABLE {base}.t (id INT PRIMARY KEY)"),
-    ]));
-    let peers = one_peer("nogtid");
-    let text = accounts::at_server(&unconstrained_job("nogtid").text(&schema, &["t"]), servers().source, odd);
-    let file = write("nogtid.toml", &text);
-    let output = submit_and_wait(peers.any(), &file, "20s");
+    let cluster = TestCluster::builder("nogtid")
+        .private_source(&flags)
+        .tables(&["t"])
+        .one_peer()
+        .build();
+    let base = &cluster.schema.base;
+    let file = cluster.file();
+    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
     assert_refused(&output, 1, &["binlog_format"]);
-    let status = peers.any().status("nogtid").unwrap();
+    let status = cluster.status();
     assert_eq!(status["state"], "failed", "{status:#}");
     let faults: Vec<&str> = status["errors"][0]["faults"]
         .as_array()
@@ -199,11 +175,7 @@ fn p10_source_without_a_row_binlog_is_refused() {
         .collect();
     assert_eq!(faults, ["binlog_format"]);
     let made = format!("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name LIKE '{base}%'");
-    assert_eq!(
-        runtime.block_on(servers().target.number(&made)),
-        0,
-        "the refused job made schemas on the target"
-    );
+    assert_eq!(cluster.target_number(&made), 0, "the refused job made schemas on the target");
 }
 
 /// The statements that the latest error of a job suggests as a fix.
@@ -221,39 +193,30 @@ fn suggested_grants(peer: &TestPeer, job: &str) -> Vec<String> {
 }
 
 fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new(word));
+    let mut cluster = TestCluster::builder(word).tables(&["t"]).one_peer().build();
     let user = format!("{word}_{}", std::process::id());
     let server = if side == "source" {
         servers().source
     } else {
         servers().target
     };
-    let make = [
-        format!("CREATE TABLE {}.t (id INT PRIMARY KEY)", schema.base),
-        format!("INSERT INTO {}.t VALUES (1), (2)", schema.base),
-    ];
-    runtime.block_on(servers().source.run(&[&make[0], &make[1]]));
-    runtime.block_on(server.run(&[&format!("CREATE USER {user} IDENTIFIED BY 'pw'")]));
-    let peers = one_peer(word);
-    let peer = peers.any();
-    let text = unconstrained_job(word).text(&schema, &["t"]);
-    let (head, tail) = text.split_once(&format!("[{side}]")).unwrap();
+    cluster.on_source(&["INSERT INTO {}.t (id) VALUES (1), (2)"]);
+    cluster.run(&server, &[&format!("CREATE USER {user} IDENTIFIED BY 'pw'")]);
+    let peer = cluster.peers.any();
     let poor = accounts::login_with(server, &user, "pw");
     let usual = if side == "source" {
         accounts::SOURCE
     } else {
         accounts::TARGET
     };
-    let tail = accounts::with_login(tail, usual, &poor);
-    let file = write(&format!("{word}.toml"), &format!("{head}[{side}]{tail}"));
+    let file = cluster.rewritten_file(|text| accounts::with_login(text, usual, &poor));
     assert_refused(&submit_and_wait(peer, &file, "20s"), 1, words);
 
     // What it says is all that is needed; a privilege may only be seen to be missing once another one is there.
     let mut is_streaming = false;
     for _ in 0..3 {
         for grant in suggested_grants(peer, word) {
-            runtime.block_on(server.run(&[&grant]));
+            cluster.run(&server, &[&grant]);
         }
         peer.json(&["restart", word]).unwrap();
         let state = until("the job streams or fails", Duration::from_secs(20), || {
@@ -271,8 +234,8 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
         "the grants told do not suffice: {:#}",
         peer.status(word).unwrap()
     );
-    drop(peers);
-    runtime.block_on(server.run(&[&format!("DROP USER {user}")]));
+    cluster.peers.kill_all();
+    cluster.run(&server, &[&format!("DROP USER {user}")]);
 }
 
 #[test]
@@ -290,21 +253,13 @@ fn p10_missing_target_privileges_are_reported_with_a_working_grant() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p10_resubmitting_a_changed_job_is_refused_with_a_diff() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let schema = runtime.block_on(TestSchema::new("twice"));
-    runtime.block_on(
-        servers()
-            .source
-            .run(&[&format!("CREATE TABLE {}.t (id INT PRIMARY KEY)", schema.base)]),
-    );
-    let peers = one_peer("twice");
-    let peer = peers.any();
-    let mut job = unconstrained_job("twice");
-    let file = write("twice.toml", &job.text(&schema, &["t"]));
+    let mut cluster = TestCluster::builder("twice").tables(&["t"]).one_peer().build();
+    let peer = cluster.peers.any();
+    let file = cluster.file();
     assert_eq!(peer.json(&["submit", &file]).unwrap()["result"], "accepted");
     assert_eq!(peer.json(&["submit", &file]).unwrap()["result"], "unchanged");
-    job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
-    let other = write("twice-other.toml", &job.text(&schema, &["t"]));
+    cluster.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
+    let other = cluster.file();
     assert_refused(&peer.cli(&["submit", &other]), 1, &["twice", "--update", "rate"]);
     assert_eq!(peer.status("twice").unwrap()["version"], 1);
 }
@@ -312,8 +267,7 @@ fn p10_resubmitting_a_changed_job_is_refused_with_a_diff() {
 #[test]
 #[ignore = "starts real peers"]
 fn p10_unreachable_seed_is_reported_and_retried() {
-    let mut peers = PeerGroup::new("seed");
-    peers.add("one", "dc1", &[]);
+    let peers = one_peer("seed");
     let one = peers.any();
     // A joining peer with a dead seed becomes ready after 10 s and says so.
     let data = guard::folder().join("lonely");

@@ -5,16 +5,17 @@
 
 use crate::support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use support::cluster::TestCluster;
+use support::job::JobFile;
 use support::peers::TestPeer;
 use support::wait::until;
 
 const JOB: &str = "announced";
-/// Without the announcement the next peer takes a sink over after 3 s, a search of 1 s and its turn of 1 s.
-const AWAY: Duration = Duration::from_secs(10);
+/// A job whose owner is killed without an announcement, and the site in which its sink runs.
+const CONTROL: &str = "control";
 
 fn status(peer: &TestPeer) -> Option<Value> {
     peer.status(JOB).ok()
@@ -32,11 +33,27 @@ fn assert_refused(asked: &TestPeer, name: &str, word: &str) {
     assert!(refused.contains(word), "{refused}");
 }
 
+/// Starts the control job with two peers of its own, and returns the name of its owner.
+fn start_control_job(cluster: &mut TestCluster) -> String {
+    cluster.peers.add("control-1", CONTROL, &[]);
+    cluster.peers.add("control-2", CONTROL, &[]);
+    cluster.peers.await_members(cluster.peers.members.len());
+    cluster.on_source(&["CREATE TABLE {}.control (id INT PRIMARY KEY)"]);
+    let job = JobFile {
+        sink_site: Some(CONTROL),
+        ..JobFile::new(CONTROL)
+    };
+    cluster.cli(&["submit", &cluster.write_job(&job, &["control"])]);
+    let status = cluster.await_job_state(CONTROL, "streaming");
+    status["sink"]["peer"].as_str().expect("an owner").to_owned()
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn peer_keeps_its_sinks_across_an_announced_restart() {
     let mut cluster = TestCluster::builder(JOB).tables(&["t"]).two_sites(1, 2).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
+    let control_owner = start_control_job(&mut cluster);
     cluster.submit();
     let before = await_streaming(cluster.peers.any());
     let owner = before["sink"]["peer"].as_str().expect("an owner").to_owned();
@@ -67,16 +84,32 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
         status(near).filter(|status| status["reason"] == awaited.as_str())
     });
     assert_refused(near, &owner, "the peer does not answer");
-    let left_at = Instant::now();
-    while left_at.elapsed() < AWAY {
-        let status = status(near).expect("an answer");
+    let seed = near.run_field("peer");
+    let assert_reserved = |cluster: &TestCluster| {
+        let status = status(cluster.peers.peer(&asked)).expect("an answer");
         assert!(
             status["sink"]["peer"].is_null() && status["reason"] == awaited.as_str(),
             "{status:#}"
         );
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    let seed = near.run_field("peer");
+    };
+
+    // The control job loses its owner later, so its takeover shows that the usual takeover delay has expired for both jobs.
+    cluster.peers.peer_mut(&control_owner).kill();
+    TestCluster::await_job(
+        cluster.peers.peer(&asked),
+        CONTROL,
+        "the control job is taken over",
+        |status| {
+            assert_reserved(&cluster);
+            let sink = status["sink"]["peer"].as_str();
+            status["state"] == "streaming" && sink.is_some_and(|peer| peer != control_owner)
+        },
+    );
+    cluster.peers.peer_mut(&control_owner).restart(Some(&seed));
+    // The only candidate for the reserved sink now starts another one, so it has had its opportunity.
+    cluster.await_control_job(if owner == "bj-1" { "bj-2" } else { "bj-1" });
+    assert_reserved(&cluster);
+
     cluster.peers.peer_mut(&owner).restart(Some(&seed));
     let after = await_streaming(cluster.peers.peer(&asked));
     let epoch = |status: &Value| status["sink"]["epoch"].as_u64().expect("an epoch");

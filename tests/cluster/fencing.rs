@@ -501,7 +501,10 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request
     };
     assert_eq!(
-        Ownership::new(&fixture.sink).earlier(&asked(9)).await.expect("reached"),
+        Ownership::new(&fixture.sink)
+            .earlier_incarnations(&asked(9))
+            .await
+            .expect("reached"),
         [],
         "no schema yet"
     );
@@ -510,7 +513,10 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request.cluster_id = peer::core::ids::ClusterId(cluster.repeat(64));
         Target::acquire(&fixture.sink, request).await.expect("acquired").close().await;
     }
-    let found = Ownership::new(&fixture.sink).earlier(&asked(7)).await.expect("reached");
+    let found = Ownership::new(&fixture.sink)
+        .earlier_incarnations(&asked(7))
+        .await
+        .expect("reached");
     let incarnations: Vec<u64> = found.iter().map(|(job, _)| job.incarnation.0).collect();
     assert_eq!(incarnations, [1, 5], "not the one asked about, and none of another cluster");
     assert!(found.iter().all(|(_, instance)| *instance == fixture.request("a").instance));

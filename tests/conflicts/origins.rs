@@ -33,7 +33,7 @@ async fn reader(fixture: &TargetFixture) -> BinlogReader {
     BinlogReader::open(&endpoint, options, scope)
         .await
         .unwrap()
-        .with_marks_of(&fixture.schema.meta)
+        .with_origin_schema(&fixture.schema.meta)
 }
 
 async fn apply(target: &mut Target, fixture: &TargetFixture, number: u64, origin: Origin, change: Change) {

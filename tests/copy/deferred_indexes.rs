@@ -113,7 +113,7 @@ fn kill_sink(cluster: &mut TestCluster) {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn indexes_are_deferred_only_for_large_tables_with_several() {
+fn only_large_multi_index_tables_defer_their_indexes() {
     let cluster = copying(set_up_with("late", LARGE, LARGE), &["one"]);
     let reader = cluster.read_on_target("t");
     remove_rate_limit(&cluster);

@@ -9,10 +9,14 @@ use peer::mysql::sink::writer::commit_queue::Work;
 use peer::mysql::source::chunks::chunk_reader::ChunkReader;
 use tokio::task::JoinSet;
 
+use crate::support::log::capture_log;
 use crate::support::servers::{Server, servers};
 use crate::support::target::{TargetFixture, complete, database, insert, submit};
+use crate::support::wait::until_async;
 
 const LIMIT: ThreadLimit = ThreadLimit(1);
+/// How often a chunk reader measures the load, and how long it pauses.
+const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps three threads of the server running until the result is dropped.
 async fn load(server: Server) -> JoinSet<()> {
@@ -52,13 +56,16 @@ async fn busy_target_gets_one_transaction_at_a_time() {
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn copy_pauses_for_a_busy_source() {
-    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
-    let (_load, deadline) = (load(servers().source).await, Instant::now() + Duration::from_secs(30));
-    while tokio::time::timeout(Duration::from_millis(900), reader.yield_to_load(LIMIT))
-        .await
-        .is_ok()
-    {
-        assert!(Instant::now() < deadline, "the copy does not back off");
-        tokio::task::yield_now().await;
-    }
+    let _load = load(servers().source).await;
+    let pause = until_async("the reader reports a busy source", Duration::from_secs(10), || async {
+        // A reader reports only its first pause, and only if it is scheduled in time, so each attempt uses a new one.
+        let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+        tokio::time::sleep(LOAD_INTERVAL).await;
+        let start = Instant::now();
+        let (result, log) = capture_log(reader.yield_to_load(LIMIT)).await;
+        result.unwrap();
+        log.contains("the source is busy").then(|| start.elapsed())
+    })
+    .await;
+    assert!(pause >= LOAD_INTERVAL, "the reader paused for only {pause:?}");
 }

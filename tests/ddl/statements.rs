@@ -1,6 +1,6 @@
 //! Schema changes on two real servers: what is on the source is on the target, rows and definitions.
 //!
-//! One peer runs both tasks here; the kills are in `ddl_kills`.
+//! One peer runs both tasks here; the kills are in `crash_recovery`.
 
 use crate::support;
 

@@ -342,7 +342,7 @@ fn renewed_claim_wins_the_merge_and_can_be_released() {
     );
     let anew = Claim {
         // Smaller as text than the dot before it.
-        spec: "A:1".parse().unwrap(),
+        spec: "A:1".to_owned().try_into().unwrap(),
         rewrites: 1,
         ..old.clone()
     };

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::accounts;
-use support::job::JobFile;
-use support::peers::{PeerGroup, TestPeer};
-use support::schema::TestSchema;
+use support::cluster::TestCluster;
+use support::peers::TestPeer;
 use support::servers::{Server, servers};
 use support::wait::until;
 
@@ -36,73 +35,52 @@ fn await_status(peer: &TestPeer, job: &str, what: &str, mut wanted: impl FnMut(&
     })
 }
 
-/// A table with a row, and the account that the job's sink logs in with.
-async fn prepared(word: &str) -> (TestSchema, String) {
-    let schema = TestSchema::new(word).await;
-    let user = format!("u_{}", schema.base);
-    let table = format!("CREATE TABLE {}.t (id INT PRIMARY KEY)", schema.base);
-    servers()
-        .source
-        .run(&[&table, &format!("INSERT INTO {}.t VALUES (1)", schema.base)])
-        .await;
-    let account = format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'right'");
-    servers()
-        .target
-        .run(&[&account, &format!("GRANT ALL ON *.* TO '{user}'@'%'")])
-        .await;
-    (schema, user)
+/// Builds a cluster with `sinks` peers in Beijing and a table with one row. Also returns the account for the job's sink.
+fn cluster_with_account(name: &str, sinks: usize) -> (TestCluster, String) {
+    let cluster = TestCluster::builder(name)
+        .tables(&["t"])
+        .columns("id INT PRIMARY KEY")
+        .two_sites(1, sinks)
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1)"]);
+    let user = cluster.expand("u_{}");
+    cluster.on_target(&[
+        &format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'right'"),
+        &format!("GRANT ALL ON *.* TO '{user}'@'%'"),
+    ]);
+    (cluster, user)
 }
 
-/// The job's text with another account, and perhaps another port, for its sink.
-fn job(schema: &TestSchema, user: &str, port: Option<u16>, policies: &str) -> String {
-    let file = JobFile {
-        extra: policies.to_owned(),
-        ..JobFile::new(&schema.base)
-    };
-    let text = file.text(schema, &["t"]);
-    let (head, sink) = text.split_once("[sink]").expect("a sink");
+/// Submits the job with `user` as the account of its sink, after `edit` has changed its text.
+fn submit(cluster: &TestCluster, user: &str, flags: &[&str], edit: impl FnOnce(&str) -> String) {
     let login = accounts::login_with(servers().target, user, "right");
-    let mut sink = accounts::with_login(sink, accounts::TARGET, &login);
-    if let Some(port) = port {
-        sink = sink.replace(&format!("port = {}", servers().target.port), &format!("port = {port}"));
-    }
-    format!("{head}[sink]{sink}")
-}
-
-fn submit(peer: &TestPeer, schema: &TestSchema, text: &str, flags: &[&str]) {
-    let file = support::guard::folder().join(format!("{}.toml", schema.base));
-    std::fs::write(&file, text).expect("job file");
-    let path = file.display().to_string();
-    peer.json(&[&["submit", &path], flags].concat())
-        .unwrap_or_else(|e| panic!("submit: {e}"));
+    let file = cluster.rewritten_file(|text| edit(&accounts::with_login(text, accounts::TARGET, &login)));
+    cluster.cli(&[&["submit", file.as_str()], flags].concat());
 }
 
 fn closed_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn transient_error_is_retried_and_shown_on_every_peer() {
-    let (schema, user) = prepared("retry").await;
+fn transient_error_is_retried_and_shown_on_every_peer() {
+    let (mut cluster, user) = cluster_with_account("retry", 1);
     let target = servers().target;
     // Error 1226, which a retry may resolve.
-    target
-        .run(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 1")])
-        .await;
+    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 1")]);
     let opts = mysql_async::OptsBuilder::default()
         .ip_or_hostname("127.0.0.1")
         .tcp_port(target.port)
         .user(Some(&user))
         .pass(Some("right"));
-    let only_connection = mysql_async::Conn::new(opts).await.unwrap();
-    let peers = PeerGroup::in_two_sites("retry", 1, 1);
-    let policies = "[restart]\nattempts = 40\ninterval = \"5 m\"\ndelay = \"300 ms\"\nmax_delay = \"2 s\"\n";
-    submit(peers.any(), &schema, &job(&schema, &user, None, policies), &[]);
+    let only_connection = cluster.runtime.block_on(mysql_async::Conn::new(opts)).unwrap();
+    cluster.job.extra = "[restart]\nattempts = 40\ninterval = \"5 m\"\ndelay = \"300 ms\"\nmax_delay = \"2 s\"\n".into();
+    submit(&cluster, &user, &[], str::to_owned);
 
-    let (owner, other) = (peers.peer("bj-1"), peers.peer("sh-1"));
+    let (owner, other) = (cluster.peers.peer("bj-1"), cluster.peers.peer("sh-1"));
     for asked in [owner, other] {
-        let seen = await_status(asked, &schema.base, "a second try that waits", |status| {
+        let seen = await_status(asked, &cluster.job.name, "a second try that waits", |status| {
             let retry = &status["retries"][0];
             retry["attempts"].as_u64() >= Some(2) && retry["next_at"].is_string()
         });
@@ -119,37 +97,38 @@ async fn transient_error_is_retried_and_shown_on_every_peer() {
         assert!(retry["code"].as_str().unwrap().starts_with("PEER13"), "{seen:#}");
         assert!(seen["reason"].as_str().unwrap().contains("max_user_connections"), "{seen:#}");
     }
-    let before = status(other, &schema.base)["retries"][0]["attempts"].as_u64();
-    await_status(other, &schema.base, "one more attempt", |status| {
+    let before = status(other, &cluster.job.name)["retries"][0]["attempts"].as_u64();
+    await_status(other, &cluster.job.name, "one more attempt", |status| {
         status["retries"][0]["attempts"].as_u64() > before
     });
     let screen = until("the screen tells it too", LIMIT, || {
-        let output = other.cli(&["status", &schema.base]);
+        let output = other.cli(&["status", &cluster.job.name]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.contains("retry     on bj-1 ").then_some(text)
     });
     assert!(screen.contains("of 40 attempts"), "{screen}");
 
-    target
-        .run(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 0")])
-        .await;
-    only_connection.disconnect().await.unwrap();
-    let streaming = await_status(other, &schema.base, "the job streams", |status| {
+    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 0")]);
+    cluster.runtime.block_on(only_connection.disconnect()).unwrap();
+    let streaming = await_status(other, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"
     });
     assert!(streaming.get("retries").is_none(), "{streaming:#}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn job_fails_when_its_reschedule_attempts_are_exhausted() {
-    let (schema, user) = prepared("moves").await;
-    let peers = PeerGroup::in_two_sites("moves", 1, 2);
-    let policies = "[reschedule]\nunlimited = false\nattempts = 1\ninterval = \"10 m\"\n";
-    let wrong = job(&schema, &user, Some(closed_port()), policies);
-    submit(peers.any(), &schema, &wrong, &[]);
-    let asked = peers.peer("sh-1");
-    let failed = await_status(asked, &schema.base, "the job fails", |status| status["state"] == "failed");
+fn job_fails_when_its_reschedule_attempts_are_exhausted() {
+    let (mut cluster, user) = cluster_with_account("moves", 2);
+    cluster.job.extra = "[reschedule]\nunlimited = false\nattempts = 1\ninterval = \"10 m\"\n".into();
+    let target_port = format!("port = {}", servers().target.port);
+    submit(&cluster, &user, &[], |text| {
+        text.replace(&target_port, &format!("port = {}", closed_port()))
+    });
+    let asked = cluster.peers.peer("sh-1");
+    let failed = await_status(asked, &cluster.job.name, "the job fails", |status| {
+        status["state"] == "failed"
+    });
     let failure = &failed["failure"];
     assert_eq!(
         (&failure["incarnation"], &failure["version"]),
@@ -163,7 +142,7 @@ async fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     );
     assert!(failure["moves"].as_u64() >= Some(1), "{failed:#}");
     assert!(failure["peer"].as_str().unwrap().starts_with("bj-"), "{failed:#}");
-    let fix = format!("peer restart {}", schema.base);
+    let fix = format!("peer restart {}", cluster.job.name);
     assert!(failure["fix"].as_str().unwrap().contains(&fix), "{failed:#}");
     assert!(
         failed["reason"]
@@ -174,9 +153,9 @@ async fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     );
     assert!(failed.get("retries").is_none(), "nothing is tried any more: {failed:#}");
 
-    submit(asked, &schema, &job(&schema, &user, None, policies), &["--update"]);
-    asked.json(&["restart", &schema.base]).unwrap();
-    let running = await_status(asked, &schema.base, "the job streams", |status| {
+    submit(&cluster, &user, &["--update"], str::to_owned);
+    asked.json(&["restart", &cluster.job.name]).unwrap();
+    let running = await_status(asked, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"
     });
     assert!(running.get("failure").is_none(), "{running:#}");
@@ -201,47 +180,43 @@ struct Change {
 }
 
 /// One row more arrives although `server` refuses the account for a while, and nobody tells the job anything.
-async fn survives(change: &Change, server: Server, user: &str, schema: &TestSchema, asked: &TestPeer) {
-    let count = |server: Server| async move { server.number(&format!("SELECT COUNT(*) FROM {}.t", schema.base)).await };
-    server.run(&[&change.wrong]).await;
-    end_sessions(server, user).await;
-    let id = count(servers().source).await + 1;
-    let insert = format!("INSERT INTO {}.t VALUES ({id})", schema.base);
-    servers().source.run(&[&insert]).await;
-    let seen = await_status(asked, &schema.base, change.reason, |status| {
+fn survives(change: &Change, server: Server, user: &str, cluster: &TestCluster, asked: &TestPeer) {
+    let count = cluster.expand("SELECT COUNT(*) FROM {}.t");
+    cluster.run(&server, &[&change.wrong]);
+    cluster.runtime.block_on(end_sessions(server, user));
+    let id = cluster.runtime.block_on(cluster.source.number(&count)) + 1;
+    cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id})")]);
+    let seen = await_status(asked, &cluster.job.name, change.reason, |status| {
         assert_ne!(status["state"], "failed", "nobody was to act: {status:#}");
         status["reason"].as_str().is_some_and(|reason| reason.contains(change.reason))
     });
     println!("port {}, {}: {} {}", server.port, change.wrong, seen["state"], seen["reason"]);
-    server.run(&[&change.right]).await;
+    cluster.run(&server, &[&change.right]);
     let began = Instant::now();
-    while count(servers().target).await < id {
+    while cluster.target_number(&count) < id {
         assert!(
             began.elapsed() < LIMIT,
             "row {id} did not arrive: {:#}",
-            status(asked, &schema.base)
+            status(asked, &cluster.job.name)
         );
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        std::thread::sleep(Duration::from_millis(200));
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn job_recovers_from_temporary_access_errors() {
-    let (schema, user) = prepared("access").await;
+fn job_recovers_from_temporary_access_errors() {
+    let (cluster, user) = cluster_with_account("access", 1);
     let account = format!("'{user}'@'%'");
     let grant = format!("GRANT ALL ON *.* TO {account}");
     let servers = servers();
-    servers
-        .source
-        .run(&[&format!("CREATE USER {account} IDENTIFIED BY 'right'"), &grant])
-        .await;
-    let peers = PeerGroup::in_two_sites("access", 1, 1);
+    cluster.on_source(&[&format!("CREATE USER {account} IDENTIFIED BY 'right'"), &grant]);
     let login = accounts::login_with(servers.source, &user, "right");
-    let text = accounts::with_login(&job(&schema, &user, None, ""), accounts::SOURCE, &login);
-    submit(peers.any(), &schema, &text, &[]);
-    let asked = peers.peer("sh-1");
-    await_status(asked, &schema.base, "the job streams", |status| {
+    submit(&cluster, &user, &[], |text| {
+        accounts::with_login(text, accounts::SOURCE, &login)
+    });
+    let asked = cluster.peers.peer("sh-1");
+    await_status(asked, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"
     });
     let password = Change {
@@ -266,64 +241,66 @@ async fn job_recovers_from_temporary_access_errors() {
         (&revoked("REPLICATION CLIENT"), servers.source),
         (&revoked("privileges of"), servers.target),
     ] {
-        survives(change, server, &user, &schema, asked).await;
+        survives(change, server, &user, &cluster, asked);
     }
 }
 
 /// "I see none" is not "there is none": neither is the new table left out, nor the renamed one dropped.
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn unreadable_table_is_not_mistaken_for_a_dropped_one() {
-    let (schema, user) = prepared("unseen").await;
-    let (source, target, base) = (servers().source, servers().target, &schema.base);
+fn unreadable_table_is_not_mistaken_for_a_dropped_one() {
+    let (cluster, user) = cluster_with_account("unseen", 1);
+    let base = &cluster.schema.base;
     let rights = format!("GRANT ALL ON *.* TO '{user}'@'%'");
-    source
-        .run(&[&format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'right'"), &rights])
-        .await;
-    let peers = PeerGroup::in_two_sites("unseen", 1, 1);
-    let login = accounts::login_with(source, &user, "right");
-    let text = accounts::with_login(&job(&schema, &user, None, ""), accounts::SOURCE, &login).replace("table = \"t\"\n", "");
-    submit(peers.any(), &schema, &text, &[]);
-    let asked = peers.peer("sh-1");
-    await_status(asked, base, "the job streams", |status| status["state"] == "streaming");
+    cluster.on_source(&[&format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'right'"), &rights]);
+    let login = accounts::login_with(cluster.source, &user, "right");
+    submit(&cluster, &user, &[], |text| {
+        accounts::with_login(text, accounts::SOURCE, &login).replace("table = \"t\"\n", "")
+    });
+    let asked = cluster.peers.peer("sh-1");
+    await_status(asked, &cluster.job.name, "the job streams", |status| {
+        status["state"] == "streaming"
+    });
 
-    source
-        .run(&[
-            &format!("REVOKE ALL ON *.* FROM '{user}'@'%'"),
-            &format!("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO '{user}'@'%'"),
-            // No pattern matches this name, so the table has to be looked up when it enters the job.
-            &format!("CREATE TABLE {base}._next_new (id INT PRIMARY KEY)"),
-            &format!("INSERT INTO {base}._next_new VALUES (7)"),
-            &format!("RENAME TABLE {base}.t TO {base}.old, {base}._next_new TO {base}.t"),
-        ])
-        .await;
-    await_status(asked, base, "command denied", |status| {
+    cluster.on_source(&[
+        &format!("REVOKE ALL ON *.* FROM '{user}'@'%'"),
+        &format!("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO '{user}'@'%'"),
+        // No pattern matches this name, so the table has to be looked up when it enters the job.
+        &format!("CREATE TABLE {base}._next_new (id INT PRIMARY KEY)"),
+        &format!("INSERT INTO {base}._next_new VALUES (7)"),
+        &format!("RENAME TABLE {base}.t TO {base}.old, {base}._next_new TO {base}.t"),
+    ]);
+    await_status(asked, &cluster.job.name, "command denied", |status| {
         assert_ne!(status["state"], "failed", "nobody was to act: {status:#}");
         status["reason"]
             .as_str()
             .is_some_and(|reason| reason.contains("command denied"))
     });
-    source.run(&[&rights]).await;
+    cluster.on_source(&[&rights]);
     let tables =
         format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{base}' AND table_name IN ('t', 'old')");
     let arrived = format!("SELECT COUNT(*) FROM {base}.t WHERE id = 7");
     let began = Instant::now();
-    while target.number(&tables).await < 2 || target.number(&arrived).await < 1 {
-        assert!(began.elapsed() < LIMIT, "they did not arrive: {:#}", status(asked, base));
-        tokio::time::sleep(Duration::from_millis(200)).await;
+    while cluster.target_number(&tables) < 2 || cluster.target_number(&arrived) < 1 {
+        assert!(
+            began.elapsed() < LIMIT,
+            "they did not arrive: {:#}",
+            status(asked, &cluster.job.name)
+        );
+        std::thread::sleep(Duration::from_millis(200));
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn wrong_password_fails_immediately_with_a_hint() {
-    let (schema, user) = prepared("fatal").await;
-    let target = servers().target;
-    target.run(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'other'")]).await;
-    let peers = PeerGroup::in_two_sites("fatal", 1, 1);
-    submit(peers.any(), &schema, &job(&schema, &user, None, ""), &["--no-check"]);
-    let asked = peers.peer("sh-1");
-    let failed = await_status(asked, &schema.base, "the job fails", |status| status["state"] == "failed");
+fn wrong_password_fails_immediately_with_a_hint() {
+    let (cluster, user) = cluster_with_account("fatal", 1);
+    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'other'")]);
+    submit(&cluster, &user, &["--no-check"], str::to_owned);
+    let asked = cluster.peers.peer("sh-1");
+    let failed = await_status(asked, &cluster.job.name, "the job fails", |status| {
+        status["state"] == "failed"
+    });
     let failure = &failed["failure"];
     assert_eq!(
         (&failure["class"], &failure["code"]),
@@ -336,7 +313,7 @@ async fn wrong_password_fails_immediately_with_a_hint() {
         "{failed:#}"
     );
 
-    let output = asked.cli(&["status", &schema.base]);
+    let output = asked.cli(&["status", &cluster.job.name]);
     let screen = String::from_utf8_lossy(&output.stdout).into_owned();
     // Lines break between words.
     let screen = screen.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -344,9 +321,9 @@ async fn wrong_password_fails_immediately_with_a_hint() {
         screen.contains(" failed at ") && screen.contains("(version 1 on bj-1 at "),
         "{screen}"
     );
-    target.run(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'right'")]).await;
-    asked.json(&["restart", &schema.base]).unwrap();
-    await_status(asked, &schema.base, "the job streams", |status| {
+    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'right'")]);
+    asked.json(&["restart", &cluster.job.name]).unwrap();
+    await_status(asked, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"
     });
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::kafka::client::cluster::ReadEnd;
+use peer::kafka::client::cluster::ReadLimit;
 use peer::kafka::client::error::ClientError;
 use peer::kafka::client::producer::{KafkaProducer, ProducerSettings};
 use serde_json::Value;
@@ -60,7 +60,7 @@ fn meta(cluster: &TestCluster, key: &str) -> Value {
             .broker()
             .client()
             .await
-            .read_compacted(&topic, ReadEnd::Stable)
+            .read_compacted(&topic, ReadLimit::Stable)
             .await
             .unwrap()
     });

@@ -7,12 +7,8 @@ use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRul
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;
 
-/// For a source of version 8.0 and a target from 9.6 on, as the tests have them unless told otherwise.
+/// These cases need a MySQL 8.0 source, and a target of version 9.6 or later.
 pub fn cases(fixture: &CheckFixture) -> Vec<Case> {
-    if std::env::var("PEER_TEST_SERVERS").is_ok_and(|servers| servers != "8.0 9.7") {
-        eprintln!("the cases for table definitions need MySQL 8.0 and 9.7, and are omitted for this pair");
-        return Vec::new();
-    }
     let mut cases = generated(fixture);
     cases.extend(by_hand());
     cases.extend(parents_and_names());

@@ -48,10 +48,22 @@ async fn each_misconfiguration_is_detected_and_its_fix_works() {
     let fixture = CheckFixture::new("cases").await;
     let mut cases = source_cases::cases(&fixture);
     cases.extend(target_cases::cases(&fixture));
-    cases.extend(definition_cases::cases(&fixture));
+    assert_cases_pass(&fixture, &cases).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
+async fn each_incompatible_definition_is_detected_and_its_fix_works() {
+    servers::use_pair("8.0", "9.7");
+    let fixture = CheckFixture::new("defs").await;
+    assert_cases_pass(&fixture, &definition_cases::cases(&fixture)).await;
+}
+
+/// Runs all cases, and prints a table of their findings.
+async fn assert_cases_pass(fixture: &CheckFixture, cases: &[Case]) {
     let mut faults = Vec::new();
     println!("{:<9} {:<5} {:<46} found", "id", "", "seeded");
-    for one in &cases {
+    for one in cases {
         match fixture.verdict(one).await {
             Ok(finding) => println!(
                 "{:<9} {:<5} {:<46} {}: {}{}",

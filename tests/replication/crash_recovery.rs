@@ -15,9 +15,7 @@ use mysql_async::prelude::Queryable;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
-use support::compare::assert_equal;
-use support::job::JobFile;
-use support::peers::PeerGroup;
+use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{self, Dialect, servers};
 use support::wait::{has_applied, until};
@@ -215,16 +213,12 @@ async fn write(mut conn: Conn, schema: String, seed: u64, stop: Arc<AtomicBool>,
     }
 }
 
-fn status(peers: &PeerGroup, job: &str) -> Value {
-    peers.any().status(job).unwrap_or_else(|e| panic!("status {job}: {e}"))
-}
-
 /// Waits for a state that `wanted` accepts.
-fn await_status(peers: &PeerGroup, job: &str, what: &str, limit: Duration, wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_status(cluster: &TestCluster, what: &str, limit: Duration, wanted: impl Fn(&Value) -> bool) -> Value {
     let mut last = Value::Null;
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         until(what, limit, || {
-            last = status(peers, job);
+            last = cluster.status();
             assert_ne!(last["state"], "failed", "the job failed: {last:#}");
             wanted(&last).then(|| last.clone())
         })
@@ -233,21 +227,19 @@ fn await_status(peers: &PeerGroup, job: &str, what: &str, limit: Duration, wante
 }
 
 /// Kills the owner of a task, waits until another peer has it, then starts the killed one again.
-fn kill_owner(peers: &mut PeerGroup, job: &str, task: &str, phase: &str) {
+fn kill_owner(cluster: &mut TestCluster, task: &str, phase: &str) {
     let owner = await_status(
-        peers,
-        job,
+        cluster,
         &format!("an owner of the {task} task"),
         Duration::from_secs(30),
         |s| s[task]["peer"].is_string(),
     );
     let name = owner[task]["peer"].as_str().unwrap().to_owned();
     eprintln!("kill -9 {name} ({task}) while {} [{phase}]", owner["state"]);
-    peers.peer_mut(&name).kill();
+    cluster.peers.peer_mut(&name).kill();
     let start = Instant::now();
     let next = await_status(
-        peers,
-        job,
+        cluster,
         &format!("another peer runs the {task} task"),
         Duration::from_secs(30),
         |s| {
@@ -262,8 +254,8 @@ fn kill_owner(peers: &mut PeerGroup, job: &str, task: &str, phase: &str) {
         start.elapsed().as_secs_f32(),
         next["state"]
     );
-    let seed = peers.any().run_field("peer");
-    peers.peer_mut(&name).restart(Some(&seed));
+    let seed = cluster.peers.any().run_field("peer");
+    cluster.peers.peer_mut(&name).restart(Some(&seed));
 }
 
 /// Starts four writers. The result stops them, and returns how many transactions they ran.
@@ -294,52 +286,47 @@ fn table_names() -> Vec<&'static str> {
 }
 
 /// Submits the job, and waits until it has copied its first rows.
-fn submit(peers: &PeerGroup, schema: &TestSchema) {
-    let file = support::guard::folder().join(format!("{}.toml", schema.base));
+fn submit(cluster: &mut TestCluster) {
     // A slow link makes the copy long enough to be killed in the middle.
-    let mut job = JobFile::new("kills");
-    job.extra = "[link]\nrate = \"400 KB/s\"\n".into();
-    std::fs::write(&file, job.text(schema, &table_names())).unwrap();
-    let accepted = peers.any().json(&["submit", &file.display().to_string()]).expect("submit");
-    assert_eq!(accepted["result"], "accepted");
+    cluster.job.extra = "[link]\nrate = \"400 KB/s\"\n".into();
+    assert_eq!(cluster.submit_tables(&table_names())["result"], "accepted");
     let is_copying = |s: &Value| s["state"] == "copying" && s["copy"]["rows"].as_u64() > Some(0);
-    await_status(peers, "kills", "rows are copied", Duration::from_secs(30), is_copying);
+    await_status(cluster, "rows are copied", Duration::from_secs(30), is_copying);
 }
 
-async fn assert_ends_equal(peers: &PeerGroup, schema: &TestSchema) {
-    let executed = servers().source.executed().await;
-    tokio::task::block_in_place(|| {
-        await_status(peers, "kills", "the target has everything", Duration::from_secs(60), |s| {
-            has_applied(s, &executed)
-        });
+fn assert_ends_equal(cluster: &TestCluster) {
+    let executed = cluster.runtime.block_on(cluster.source.executed());
+    await_status(cluster, "the target has everything", Duration::from_secs(60), |s| {
+        has_applied(s, &executed)
     });
-    assert_equal(&servers().source, &servers().target, &schema.base, &table_names()).await;
+    for table in TABLES {
+        if let Some(difference) = cluster.runtime.block_on(cluster.difference(table.name)) {
+            panic!("{difference}");
+        }
+    }
 }
 
-async fn one_run(run: u64) {
-    let schema = TestSchema::new("kills").await;
-    fill(&schema).await;
-    let mut peers = PeerGroup::in_two_sites("kills", 2, 2);
+fn one_run(run: u64) {
+    let mut cluster = TestCluster::builder("kills").two_sites(2, 2).build();
+    cluster.runtime.block_on(fill(&cluster.schema));
 
-    let stop_writers = start_writers(&schema, run).await;
+    let stop_writers = cluster.runtime.block_on(start_writers(&cluster.schema, run));
     let started = Instant::now();
-    tokio::task::block_in_place(|| {
-        submit(&peers, &schema);
-        kill_owner(&mut peers, "kills", "sink", "copy");
-        kill_owner(&mut peers, "kills", "source", "copy");
-        await_status(&peers, "kills", "the copy is done", Duration::from_secs(90), |s| {
-            s["state"] == "streaming"
-        });
-        kill_owner(&mut peers, "kills", "sink", "stream");
-        kill_owner(&mut peers, "kills", "source", "stream");
+    submit(&mut cluster);
+    kill_owner(&mut cluster, "sink", "copy");
+    kill_owner(&mut cluster, "source", "copy");
+    await_status(&cluster, "the copy is done", Duration::from_secs(90), |s| {
+        s["state"] == "streaming"
     });
+    kill_owner(&mut cluster, "sink", "stream");
+    kill_owner(&mut cluster, "source", "stream");
     let seconds = std::env::var("PEER_TEST_WRITE_SECONDS")
         .ok()
         .and_then(|s| s.parse().ok())
         .unwrap_or(60);
-    tokio::time::sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed())).await;
-    let written = stop_writers().await;
-    assert_ends_equal(&peers, &schema).await;
+    std::thread::sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed()));
+    let written = cluster.runtime.block_on(stop_writers());
+    assert_ends_equal(&cluster);
     eprintln!(
         "run {run}: {written} transactions, ten tables equal after {:.0} s",
         started.elapsed().as_secs_f32()
@@ -348,83 +335,78 @@ async fn one_run(run: u64) {
 
 /// Kills a peer `PEER_TEST_KILLS` times (2), each time after the job has made progress. The source rotates its log after each kill,
 /// restarts during the copy and crashes during the stream.
-async fn kills_between(source: &str, target: &str) {
+fn kills_between(source: &str, target: &str) {
     servers::use_pair(source, target);
     let kills: u64 = std::env::var("PEER_TEST_KILLS").map_or(2, |text| text.parse().expect("a number"));
-    let schema = TestSchema::new("kills").await;
+    let mut cluster = TestCluster::builder("kills").two_sites(2, 2).build();
     if target.starts_with("5.7") {
         // MySQL 5.7 lacks the default collation of later versions, so the job would be refused (PEER1822).
-        let statement = format!("ALTER DATABASE {} COLLATE utf8mb4_general_ci", schema.base);
-        servers().source.run(&[&statement]).await;
+        cluster.on_source(&["ALTER DATABASE {} COLLATE utf8mb4_general_ci"]);
     }
-    fill(&schema).await;
-    let mut peers = PeerGroup::in_two_sites("kills", 2, 2);
-    let mut stop_writers = start_writers(&schema, 0).await;
-    tokio::task::block_in_place(|| submit(&peers, &schema));
+    cluster.runtime.block_on(fill(&cluster.schema));
+    let mut stop_writers = cluster.runtime.block_on(start_writers(&cluster.schema, 0));
+    submit(&mut cluster);
     for kill in 0..kills {
-        tokio::task::block_in_place(|| {
-            let before = status(&peers, "kills")["position"]["applied"].clone();
-            let has_moved = |s: &Value| s["position"]["applied"] != before && (kill < kills / 2 || s["state"] == "streaming");
-            await_status(&peers, "kills", "the job makes progress", Duration::from_secs(90), has_moved);
-            kill_owner(
-                &mut peers,
-                "kills",
-                ["sink", "source"][kill as usize % 2],
-                &format!("kill {}", kill + 1),
-            );
-        });
-        servers().source.run(&["FLUSH BINARY LOGS"]).await;
+        let before = cluster.status()["position"]["applied"].clone();
+        let has_moved = |s: &Value| s["position"]["applied"] != before && (kill < kills / 2 || s["state"] == "streaming");
+        await_status(&cluster, "the job makes progress", Duration::from_secs(90), has_moved);
+        kill_owner(
+            &mut cluster,
+            ["sink", "source"][kill as usize % 2],
+            &format!("kill {}", kill + 1),
+        );
+        cluster.on_source(&["FLUSH BINARY LOGS"]);
         if [0, kills / 2].contains(&kill) {
-            stop_writers().await;
+            cluster.runtime.block_on(stop_writers());
             if kill > 0 {
                 servers().source.kill();
             }
-            tokio::task::block_in_place(|| servers::while_stopped("source", |_| {}));
-            stop_writers = start_writers(&schema, kill + 1).await;
+            servers::while_stopped("source", |_| {});
+            stop_writers = cluster.runtime.block_on(start_writers(&cluster.schema, kill + 1));
         }
     }
-    stop_writers().await;
-    assert_ends_equal(&peers, &schema).await;
-    tokio::task::block_in_place(|| peers.any().json(&["verify", "kills"]).expect("`peer verify` agrees"));
+    cluster.runtime.block_on(stop_writers());
+    assert_ends_equal(&cluster);
+    cluster.job_command("verify");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn p1_mysql_5_7_to_8_4_survives_kills() {
-    kills_between("5.7", "8.4").await;
+fn p1_mysql_5_7_to_8_4_survives_kills() {
+    kills_between("5.7", "8.4");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn p1_mysql_without_gtids_to_5_7_survives_kills() {
-    kills_between("8.4-nogtid", "5.7-nogtid").await;
+fn p1_mysql_without_gtids_to_5_7_survives_kills() {
+    kills_between("8.4-nogtid", "5.7-nogtid");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MariaDB"]
-async fn p1_mariadb_10_to_11_survives_kills() {
-    kills_between("mariadb-10.11", "mariadb-11").await;
+fn p1_mariadb_10_to_11_survives_kills() {
+    kills_between("mariadb-10.11", "mariadb-11");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MariaDB"]
-async fn p1_mariadb_11_to_mysql_survives_kills() {
-    kills_between("mariadb-11", "8.4").await;
+fn p1_mariadb_11_to_mysql_survives_kills() {
+    kills_between("mariadb-11", "8.4");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "scripts/matrix runs it for each pair"]
-async fn p1_configured_server_pair_survives_kills() {
+fn p1_configured_server_pair_survives_kills() {
     let pair = std::env::var("PEER_TEST_SERVERS").expect("PEER_TEST_SERVERS names two series");
     let (source, target) = pair.split_once(' ').expect("two series");
-    kills_between(source, target).await;
+    kills_between(source, target);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn p1_p2_p3_tables_match_after_kills_during_copy_and_stream() {
+fn p1_p2_p3_tables_match_after_kills_during_copy_and_stream() {
     let runs = std::env::var("PEER_TEST_RUNS").ok().and_then(|s| s.parse().ok()).unwrap_or(1);
     for run in 1..=runs {
-        one_run(run).await;
+        one_run(run);
     }
 }

@@ -109,7 +109,7 @@ impl OwnershipStore for Files {
         })
     }
 
-    async fn earlier(&self, _: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, FlowError> {
+    async fn earlier_incarnations(&self, _: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, FlowError> {
         Ok(Vec::new())
     }
 
@@ -239,7 +239,7 @@ impl Sink for JsonLines {
         spec.clone()
     }
 
-    async fn examine(_: &Files, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(_: &Files, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         Ok(Vec::new())
     }
 

@@ -124,6 +124,28 @@ impl Subscription {
         }
     }
 
+    /// Waits for `count` heartbeats, which show that the flow is running, and panics if it sends an item meanwhile.
+    async fn expect_only_heartbeats(&mut self, count: usize) {
+        assert!(self.waiting.is_empty(), "unexpected items: {:?}", self.waiting);
+        let mut heartbeats = 0;
+        while heartbeats < count {
+            let frame = timeout(Duration::from_secs(20), self.frames.recv_frame())
+                .await
+                .expect("within 20 s");
+            let frame = frame.expect("the stream lives").expect("the stream goes on");
+            if frame.kind == DATA {
+                let items = decode_batch(frame.body).expect("decodes");
+                assert!(items.is_empty(), "unexpected items: {items:?}");
+                continue;
+            }
+            match SourceToSink::from_frame(&frame).expect("decodes") {
+                SourceToSink::Heartbeat { .. } => heartbeats += 1,
+                SourceToSink::Failed { report, .. } => panic!("failed: {:?}", report.into_inner()),
+                _ => {}
+            }
+        }
+    }
+
     async fn failure(&mut self) -> ErrorReport {
         loop {
             if let Received::Failed(report) = self.next().await {
@@ -314,8 +336,7 @@ async fn ddl_is_sent_after_all_preceding_changes() {
         }
     };
     assert_eq!((changes, ddl.excerpt().reveal()), (1, alter.as_str()));
-    let more = tokio::time::timeout(std::time::Duration::from_secs(3), subscription.item()).await;
-    assert!(more.is_err(), "{more:?} behind the change");
+    subscription.expect_only_heartbeats(4).await;
     subscription.end().await;
 }
 
@@ -356,7 +377,7 @@ async fn table_created_during_discovery_is_included() {
         .await;
     let merged = servers().source.executed().await;
     let change = lookup
-        .end(&merged.into(), &Default::default())
+        .finish(&merged.into(), &Default::default())
         .await
         .expect("the source answers");
     let copied: Vec<&str> = change.copied.iter().map(|by| by.table.name.table.as_str()).collect();

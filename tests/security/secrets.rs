@@ -4,37 +4,35 @@
 use crate::support;
 
 use std::net::UdpSocket;
-use std::time::Duration;
 
 use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use peer::mysql::login::Identity;
 use peer::mysql::session::Session;
 
 use support::accounts;
-use support::compare::assert_equal;
+use support::cluster::TestCluster;
 use support::fake_server::{FakeServer, RewritingProxy};
-use support::job::JobFile;
 use support::peers::PeerGroup;
 use support::relay::Relay;
-use support::schema::TestSchema;
 use support::servers::servers;
-use support::wait::{has_applied, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn p8_packet_capture_contains_no_plaintext_rows() {
+fn p8_packet_capture_contains_no_plaintext_rows() {
     const WORD: &str = "SECRETROWTEXTSECRETROWTEXT";
-    let schema = TestSchema::new("secrecy").await;
-    let base = &schema.base;
-    let create = format!("CREATE TABLE {base}.t (id INT PRIMARY KEY, v VARCHAR(200))");
+    let mut cluster = TestCluster::builder("secrecy")
+        .tables(&["t"])
+        .columns("id INT PRIMARY KEY, v VARCHAR(200)")
+        .build();
+    let base = &cluster.schema.base;
     let insert = |from: u32| {
         let rows: Vec<String> = (from..from + 500).map(|id| format!("({id}, '{WORD} {id}')")).collect();
         format!("INSERT INTO {base}.t VALUES {}", rows.join(","))
     };
-    servers().source.run(&[&create, &insert(0)]).await;
+    cluster.on_source(&[&insert(0)]);
 
     // The source peer is only known by the address of the relay, so all row traffic passes there.
-    let mut peers = PeerGroup::new("secrecy");
+    let peers = &mut cluster.peers;
     let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let relay = Relay::start(&port.to_string(), true);
     peers.add(
@@ -44,22 +42,16 @@ async fn p8_packet_capture_contains_no_plaintext_rows() {
     );
     peers.add("bj-1", "beijing", &[]);
     peers.await_members(2);
-    let mut job = JobFile::new("secrecy");
-    job.extra = "[link]\ncompression = \"none\"\n".into();
-    let file = support::guard::folder().join("secrecy.toml");
-    std::fs::write(&file, job.text(&schema, &["t"])).unwrap();
-    let done = peers
+    cluster.job.source_site = Some("shanghai");
+    cluster.job.sink_site = Some("beijing");
+    cluster.job.extra = "[link]\ncompression = \"none\"\n".into();
+    let done = cluster
+        .peers
         .any()
-        .cli(&["submit", &file.display().to_string(), "--wait", "--timeout", "30s"]);
+        .cli(&["submit", &cluster.file(), "--wait", "--timeout", "30s"]);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    servers().source.run(&[&insert(1000)]).await;
-    let executed = servers().source.executed().await;
-    tokio::task::block_in_place(|| {
-        until("the target has everything", Duration::from_secs(20), || {
-            has_applied(&peers.any().status("secrecy").ok()?, &executed).then_some(())
-        });
-    });
-    assert_equal(&servers().source, &servers().target, base, &["t"]).await;
+    cluster.on_source(&[&insert(1000)]);
+    cluster.await_caught_up(&["t"]);
 
     let capture = relay.captured();
     let has = |needle: &[u8]| capture.windows(needle.len()).any(|window| window == needle);
@@ -304,14 +296,19 @@ async fn p13_secret_is_sent_only_to_its_own_endpoint() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn source_text_cannot_inject_a_second_statement() {
+fn source_text_cannot_inject_a_second_statement() {
     let pwned = format!("pwned_{}", std::process::id());
-    let talk = submit_with_false_options("injected", &format!("; CREATE DATABASE {pwned}")).await;
+    let cluster = TestCluster::builder("injected")
+        .tables(&["t"])
+        .columns("id INT PRIMARY KEY")
+        .one_peer()
+        .build();
+    let talk = submit_with_false_options(&cluster, &format!("; CREATE DATABASE {pwned}"));
     let made = format!("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{pwned}'");
     assert_eq!(
-        servers().target.number(&made).await,
+        cluster.target_number(&made),
         0,
         "the source made a database on the target: {talk}"
     );
@@ -321,43 +318,34 @@ async fn source_text_cannot_inject_a_second_statement() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn source_cannot_run_queries_on_the_target() {
-    let talk = submit_with_false_options("queried", " SELECT 1 AS id, user FROM mysql.user LIMIT 1").await;
+fn source_cannot_run_queries_on_the_target() {
+    let cluster = TestCluster::builder("queried")
+        .tables(&["t"])
+        .columns("id INT PRIMARY KEY")
+        .one_peer()
+        .build();
+    let talk = submit_with_false_options(&cluster, " SELECT 1 AS id, user FROM mysql.user LIMIT 1");
     assert!(talk.contains("PEER1325"), "{talk}");
 }
 
 /// Submits a job whose source prints `evil` after the options of its table, and returns what the command says.
-async fn submit_with_false_options(word: &str, evil: &str) -> String {
-    let schema = TestSchema::new(word).await;
+fn submit_with_false_options(cluster: &TestCluster, evil: &str) -> String {
     let comment = "c".repeat(evil.len() - " COMMENT=''".len());
-    let base = &schema.base;
     let honest = format!(" COMMENT='{comment}'");
-    servers()
-        .source
-        .run(&[&format!("CREATE TABLE {base}.t (id INT PRIMARY KEY){honest}")])
-        .await;
-    let relay = RewritingProxy::start(servers().source.port, &honest, evil);
+    cluster.on_source(&[&format!("ALTER TABLE {{}}.t{honest}")]);
+    let relay = RewritingProxy::start(cluster.source.port, &honest, evil);
 
-    let mut peers = PeerGroup::new("injected");
-    peers.add("one", "anywhere", &[]);
-    let mut job = JobFile::new("injected");
-    (job.source_site, job.sink_site) = (None, None);
-    let (real, altered) = (servers().source.port, relay.port);
     // The relay reads what passes, so it passes in plain.
     let login = "user = \"root\"\npassword = \"\"\ntls = \"disabled\"\n";
-    let text = accounts::with_login(&job.text(&schema, &["t"]), accounts::SOURCE, login);
-    let text = text.replacen(&format!("port = {real}\n"), &format!("port = {altered}\n"), 1);
-    let file = support::guard::folder().join("injected.toml");
-    std::fs::write(&file, text).expect("is written");
-    let output = peers.any().cli(&[
-        "submit",
-        &file.display().to_string(),
-        "--no-check",
-        "--wait",
-        "--timeout",
-        "30s",
-    ]);
+    let source_port = format!("port = {}\n", cluster.source.port);
+    let relay_port = format!("port = {}\n", relay.port);
+    let file =
+        cluster.rewritten_file(|text| accounts::with_login(text, accounts::SOURCE, login).replacen(&source_port, &relay_port, 1));
+    let output = cluster
+        .peers
+        .any()
+        .cli(&["submit", &file, "--no-check", "--wait", "--timeout", "30s"]);
     String::from_utf8_lossy(&output.stderr).into_owned()
 }

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use peer::config::job::parse_job;
-use peer::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
+use peer::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
 use peer::core::job::spec::{DatabaseSpec, JobSpec, Secret, TlsMode};
 
 use super::servers::{Dialect, Server};
@@ -115,7 +115,7 @@ fn run(endpoint: &DatabaseSpec, account: &AccountGrants) {
     let done = done.get_or_insert_default();
     let wanted = account.with_password(PASSWORD).into_iter();
     let statements: Vec<String> = wanted
-        .filter(|statement| statement.need != GrantNeed::CheckOnly)
+        .filter(|statement| statement.need != GrantRequirement::CheckOnly)
         .map(|statement| statement.sql)
         .filter(|sql| !done.contains(&(endpoint.port, sql.clone())))
         .collect();

@@ -193,11 +193,20 @@ impl TestCluster {
         self.write_job(&self.job, tables)
     }
 
-    fn write_job(&self, job: &JobFile, tables: &[&str]) -> String {
+    /// Writes the file of any job over these tables of the schema, and returns its path.
+    pub fn write_job(&self, job: &JobFile, tables: &[&str]) -> String {
         let path = guard::folder().join(format!("{}-{}.toml", self.schema.base, job.name));
         let text = job.text(&self.schema, tables);
         std::fs::write(&path, accounts::at_server(&text, servers().source, self.source)).expect("job file");
         path.display().to_string()
+    }
+
+    /// Writes the job's file with the text that `rewrite` returns, and returns its path.
+    pub fn rewritten_file(&self, rewrite: impl FnOnce(&str) -> String) -> String {
+        let file = self.file();
+        let text = std::fs::read_to_string(&file).expect("job file");
+        std::fs::write(&file, rewrite(&text)).expect("job file");
+        file
     }
 
     /// Submits through any peer.
@@ -235,14 +244,7 @@ impl TestCluster {
 
     /// Writes the job's file with every `from` replaced by its `to`, and returns its path.
     pub fn edited_file(&self, edits: &[(&str, &str)]) -> String {
-        let file = self.file();
-        let text = edits
-            .iter()
-            .fold(std::fs::read_to_string(&file).expect("job file"), |text, (from, to)| {
-                text.replace(from, to)
-            });
-        std::fs::write(&file, text).expect("job file");
-        file
+        self.rewritten_file(|text| edits.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to)))
     }
 
     /// Waits until the job has failed with this error code.

@@ -212,7 +212,7 @@ impl CopyFixture {
         self.await_visibility().await;
         let outcome = self.chunks.read(&self.table, &range, BYTES_MAX).await.expect("reads");
         assert!(matches!(outcome, ReadOutcome::Rows(_)), "expected rows, found {outcome:?}");
-        self.interleaver.put_read(TABLE, outcome);
+        self.interleaver.accept_read_outcome(TABLE, outcome);
     }
 
     pub async fn await_visibility(&mut self) {
@@ -244,12 +244,12 @@ impl CopyFixture {
             high_mark,
             ..ReadRows::default()
         };
-        self.interleaver.put_read(TABLE, ReadOutcome::Rows(read));
+        self.interleaver.accept_read_outcome(TABLE, ReadOutcome::Rows(read));
     }
 
     /// Forgets the open chunk, as after a read that was of no use.
     pub fn discard(&mut self) {
-        self.interleaver.put_read(TABLE, ReadOutcome::Discarded);
+        self.interleaver.accept_read_outcome(TABLE, ReadOutcome::Discarded);
     }
 
     /// Closes the chunk if its time has come; true: it was emitted.

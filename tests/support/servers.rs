@@ -179,12 +179,20 @@ impl Server {
         self.dialect().await != Dialect::MySql || self.number("SELECT CAST(VERSION() AS UNSIGNED)").await < 9
     }
 
+    /// The result is cached, because every table comparison needs it and each query opens a connection.
     pub async fn dialect(&self) -> Dialect {
-        match self.number("SELECT CAST(LEFT(VERSION(), 2) AS DECIMAL)").await {
+        static KNOWN: Mutex<BTreeMap<u16, Dialect>> = Mutex::new(BTreeMap::new());
+        let known = KNOWN.lock().expect("not poisoned").get(&self.port).copied();
+        if let Some(dialect) = known {
+            return dialect;
+        }
+        let dialect = match self.number("SELECT CAST(LEFT(VERSION(), 2) AS DECIMAL)").await {
             5 => Dialect::MySql57,
             10.. => Dialect::MariaDb,
             _ => Dialect::MySql,
-        }
+        };
+        KNOWN.lock().expect("not poisoned").insert(self.port, dialect);
+        dialect
     }
 
     /// Its name for `scripts/mysql --server`; empty if it was started without one.

@@ -2,7 +2,6 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +19,8 @@ use peer::wire::message::{Hello, Message, Request, Response, StreamKind, WIRE_VE
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+use crate::support::log::capture_log;
 
 /// Everything that must happen at once on loopback, with room for a busy machine.
 const SOON: Duration = Duration::from_secs(4);
@@ -486,54 +487,26 @@ async fn restarted_peer_resets_its_old_streams_immediately() {
     accepted.expect("accepted");
 }
 
-/// What is logged on this thread while it lives.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl std::io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().expect("whole").extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Log {
-    /// The lines about refusals.
-    async fn while_refused(from: EndpointConfig, to: EndpointConfig) -> Vec<String> {
-        let log = Self::default();
-        let writer = log.clone();
-        let subscriber = tracing_subscriber::fmt()
-            .with_ansi(false)
-            .with_writer(move || writer.clone())
-            .finish();
-        // While there is only one subscriber, `tracing` lets the first thread that reaches a line switch it off for all threads.
-        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-        let guard = tracing::subscriber::set_default(subscriber);
-        refused(from, to).await;
-        drop(guard);
-        let text = String::from_utf8(log.0.lock().expect("whole").clone()).expect("text");
-        text.lines()
-            .filter(|line| line.contains("another peer was refused"))
-            .map(str::to_owned)
-            .collect()
-    }
+/// Attempts a connection that must be refused, and returns the log lines about the refusal.
+async fn logged_refusals(from: EndpointConfig, to: EndpointConfig) -> Vec<String> {
+    let (_, log) = capture_log(refused(from, to)).await;
+    log.lines()
+        .filter(|line| line.contains("another peer was refused"))
+        .map(str::to_owned)
+        .collect()
 }
 
 // One thread: the subscriber is the thread's.
 #[tokio::test]
 async fn refused_connection_is_logged_once() {
     let key = new_key();
-    let foreign = Log::while_refused(config(&new_key(), "a"), config(&key, "b")).await;
+    let foreign = logged_refusals(config(&new_key(), "a"), config(&key, "b")).await;
     assert!(foreign.len() == 1 && foreign[0].contains("PEER1201"), "{foreign:?}");
     let named = EndpointConfig {
         cluster_name: "test".into(),
         ..config(&key, "b")
     };
-    let name = Log::while_refused(config(&key, "a"), named).await;
+    let name = logged_refusals(config(&key, "a"), named).await;
     assert!(
         name.len() == 1 && name[0].contains("PEER1202") && name[0].contains("`test`"),
         "{name:?}"

@@ -10,7 +10,7 @@ use peer::core::disposition::Disposition;
 use peer::core::error_code::ErrorCode;
 use peer::core::ids::NodeId;
 use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
-use peer::core::job::status::{Durable, ErrorReport, SentTotals};
+use peer::core::job::status::{DurablePosition, ErrorReport, SentTotals};
 use peer::core::row::change::{Change, Row};
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
@@ -66,7 +66,7 @@ struct Link {
     consumed: watch::Sender<u64>,
     meter: Arc<SinkMeter>,
     sent: watch::Receiver<SentTotals>,
-    durable: watch::Receiver<Durable>,
+    durable: watch::Receiver<DurablePosition>,
     live: watch::Sender<Arc<JobSpec>>,
     budget: WindowBudget,
     /// Returns how long the sender has waited for credit.
@@ -90,7 +90,7 @@ async fn link(options: Options) -> Link {
     let (to_sender, items) = channel(1 << 20, 10_000);
     let (to_applier, arrived) = channel(options.sink_bytes, 100_000);
     let (totals, sent) = watch::channel(SentTotals::default());
-    let (durable_tx, durable) = watch::channel(Durable::default());
+    let (durable_tx, durable) = watch::channel(DurablePosition::default());
     let (consumed, consumed_rx) = watch::channel(0);
     let (live, live_rx) = watch::channel(job(options.rate));
     let (beats, beats_rx) = watch::channel(SourceHeartbeat::default());

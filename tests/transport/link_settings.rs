@@ -17,8 +17,8 @@ use tokio::time::timeout;
 
 use crate::support;
 
+use support::emulated_link::{EmulatedLink, Line};
 use support::endpoint::bind;
-use support::long_line::{Line, LongLine};
 
 const CONFIG: &str = r#"
 [peer]
@@ -52,7 +52,7 @@ async fn carry(
     tasks: &mut JoinSet<()>,
 ) -> Arc<AtomicUsize> {
     let (sink, sink_incoming) = bind(key, datacenter);
-    let line = LongLine::between(sink.local_addr(), source.local_addr(), LINE);
+    let line = EmulatedLink::between(sink.local_addr(), source.local_addr(), LINE);
     let (opened, accepted) = tokio::join!(sink.open(line.front, StreamKind::Subscribe), incoming.recv());
     let (mut opened, mut stream) = (opened.expect("opened"), accepted.expect("accepted").stream);
     // The rate itself is kept by the sender, which does not take part here.

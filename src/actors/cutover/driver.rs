@@ -16,7 +16,7 @@ use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
 use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerReply};
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, switch_refused};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
@@ -124,7 +124,7 @@ impl Driver<'_> {
         match step {
             CutoverStep::Prepare => self.prepare().await?,
             CutoverStep::AwaitHook => {
-                let proceeds = await_register(self.peer, &self.spec.name, CutoverProceed(self.state.number));
+                let proceeds = await_register(self.peer, &self.spec.name, CutoverApproval(self.state.number));
                 timeout(HOOK_TIMEOUT, proceeds)
                     .await
                     .map_err(|_| self.fault("--exec-before did not finish", "a hook that succeeds"))?;
@@ -151,7 +151,7 @@ impl Driver<'_> {
                     answer.is_committed == Some(false) && self.state.was_source_writable && !answer.is_writable;
                 return Ok(of_source(answer));
             }
-            CutoverStep::DrainLate => self.drain_late().await?,
+            CutoverStep::DrainLate => self.drain_late_transactions().await?,
             CutoverStep::Retire => self.retire().await?,
             CutoverStep::StartFailback => self.start_failback().await?,
             CutoverStep::Open => drop(self.servers.target.ask(&ServerCommand::Open(terms)).await?),
@@ -373,7 +373,7 @@ impl Driver<'_> {
     /// Waits until the target has applied the transactions that the source committed before it was closed to writes. If the job
     /// is paused or has failed, this step fails and is retried. If an operator stops or purges the job instead, the cut-over
     /// continues without those transactions.
-    async fn drain_late(&mut self) -> Result<(), Fault> {
+    async fn drain_late_transactions(&mut self) -> Result<(), Fault> {
         let is_retired = || {
             self.record()
                 .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
@@ -473,7 +473,7 @@ impl Driver<'_> {
             .await?
             .executed;
         match known {
-            Some(earlier) if Cutover::has_retired(&earlier) => self.change(&name, JobTableChange::Purge).await?,
+            Some(earlier) if Cutover::is_retired(&earlier) => self.change(&name, JobTableChange::Purge).await?,
             Some(_) => {
                 self.note(format!(
                     "Another job already uses the name {name}. Submit the failback job manually, starting after {start}."

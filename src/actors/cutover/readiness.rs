@@ -225,7 +225,7 @@ impl Readiness<'_> {
         let table = self.peer.jobs().view();
         let mut earlier = table
             .records()
-            .filter(|record| record.is_alive() && Cutover::has_retired(record))
+            .filter(|record| record.is_alive() && Cutover::is_retired(record))
             .filter_map(|record| Cutover::current(record));
         if !source.is_writable
             && !self.cutover.options.wait_for_quiet
@@ -418,7 +418,7 @@ impl Readiness<'_> {
         let mut names = Vec::new();
         for record in table
             .records()
-            .filter(|record| record.name != self.spec.name && !Cutover::has_retired(record))
+            .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record))
         {
             let Some(other) = record.job_spec().map(with_primaries) else {
                 continue;
@@ -575,7 +575,7 @@ impl Readiness<'_> {
         if self
             .peer
             .record(&back.name)
-            .is_some_and(|record| record.is_alive() && !Cutover::has_retired(&record))
+            .is_some_and(|record| record.is_alive() && !Cutover::is_retired(&record))
         {
             return self.refuse(
                 &format!("a job named {} already exists", back.name),

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_moves_up_to_record_limit() {
+    fn queued_task_moves_are_bounded() {
         let writes = BackgroundWrites::default();
         for at_ms in 0..100 {
             writes.add(job("a"), moved(at_ms));

@@ -269,7 +269,7 @@ impl JobNomination {
     }
 
     /// Builds the move to record for a `CountMove` effect.
-    pub(crate) fn counted_move(&self, now_ms: u64, reason: &str) -> Option<Move> {
+    pub(crate) fn move_record(&self, now_ms: u64, reason: &str) -> Option<Move> {
         Some(Move::new(self.run_id()?, self.node.clone(), now_ms, reason))
     }
 
@@ -340,7 +340,7 @@ impl JobNomination {
     }
 
     /// Returns the spec of a purged job if this peer was its last owner. The last owner must clean up the job's target.
-    pub(crate) fn spec_to_clean(self, node: &NodeId) -> Option<JobSpec> {
+    pub(crate) fn spec_for_cleanup(self, node: &NodeId) -> Option<JobSpec> {
         let owner = self.record.as_ref()?.claim.as_ref().map(|claim| &claim.owner);
         if owner == Some(node) { self.spec } else { None }
     }

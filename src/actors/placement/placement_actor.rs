@@ -154,7 +154,7 @@ impl PlacementState {
         let Some(nomination) = is_over.then(|| self.nominations.remove(id)).flatten() else {
             return;
         };
-        if let Some(spec) = nomination.spec_to_clean(self.args.me.node()) {
+        if let Some(spec) = nomination.spec_for_cleanup(self.args.me.node()) {
             self.send_to_tasks(TasksMsg::CleanTarget {
                 job: id.clone(),
                 sink: Box::new(spec.sink.kind),
@@ -199,7 +199,7 @@ impl PlacementState {
             }
             NominationEffect::PublishReason(text) => nomination.set_reason(text),
             NominationEffect::CountMove(text) => {
-                let made = nomination.counted_move(self.args.ports.clock.wall_ms(), &text);
+                let made = nomination.move_record(self.args.ports.clock.wall_ms(), &text);
                 self.record(id, made.map(|made| BackgroundWrite::Moved(Box::new(made))));
             }
             NominationEffect::MarkFailed(text) => {

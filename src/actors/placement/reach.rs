@@ -19,7 +19,7 @@ use crate::actors::targets;
 use crate::core::ids::JobName;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachTable, ServerLogin};
+use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
 use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
 
@@ -36,7 +36,7 @@ type ProbeTargets = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)
 pub(crate) struct Prober {
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
-    reach: ReachTable,
+    reach: ReachabilityTable,
     asked: ProbeTargets,
     published: BTreeSet<String>,
 }
@@ -49,7 +49,7 @@ impl Prober {
         let mut reaching = Self {
             me,
             table,
-            reach: ReachTable::default(),
+            reach: ReachabilityTable::default(),
             asked: ProbeTargets::new(),
             published: BTreeSet::new(),
         };

@@ -42,7 +42,7 @@ pub(crate) async fn is_evaluator(peer: &PeerHandle) -> bool {
 }
 
 /// Requests the health of all live peers concurrently.
-pub(crate) async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
+pub(crate) async fn query_all(peer: &PeerHandle) -> ClusterHealth {
     let view = peer.view();
     let mut all = ClusterHealth::default();
     let questions: Vec<_> = alerting_peers(&view.roster).map(|member| ask(peer, member)).collect();

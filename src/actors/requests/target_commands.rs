@@ -49,7 +49,7 @@ pub(crate) async fn fence_target(
     let shut = async {
         let target = TargetOwnership(sink);
         let ended = target.fence_out(&request).await?;
-        for (job, instance) in target.earlier(&request).await? {
+        for (job, instance) in target.earlier_incarnations(&request).await? {
             target.fence_out(&acquire_request(peer.me(), job, instance)).await?;
         }
         Ok(ended)
@@ -121,7 +121,7 @@ pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &S
     let forget = async {
         let target = TargetOwnership(sink);
         let mut forgot = target.purge(&request.job).await?;
-        for (job, _) in target.earlier(&request).await? {
+        for (job, _) in target.earlier_incarnations(&request).await? {
             forgot |= target.purge(&job).await?;
         }
         Ok(forgot)

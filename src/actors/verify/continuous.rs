@@ -65,7 +65,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
         let jobs = peer.me().verify_feeds().jobs();
         let wanted: BTreeMap<JobId, u64> = jobs
             .into_iter()
-            .filter_map(|job| wanted_version(&peer, &job).map(|version| (job, version)))
+            .filter_map(|job| version_to_verify(&peer, &job).map(|version| (job, version)))
             .collect();
         running.retain(|job, (version, task)| (wanted.get(job) == Some(version) && !task.is_finished()) || forget(&peer, job));
         for (job, version) in wanted {
@@ -80,7 +80,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
 }
 
 /// Returns the job's version if continuous verification is enabled for it.
-fn wanted_version(peer: &PeerHandle, job: &JobId) -> Option<u64> {
+fn version_to_verify(peer: &PeerHandle, job: &JobId) -> Option<u64> {
     let jobs = peer.jobs().view();
     let record = jobs.get(&job.name).filter(|record| record.incarnation == job.incarnation)?;
     let (_, entry) = record.newest_spec()?;
@@ -157,7 +157,7 @@ impl ContinuousVerifier {
             tables,
             target: self.spec.sink.endpoint().clone(),
             digesters: verifications.digesters(),
-            ask_source: verifications.ask_source(&self.peer, &self.spec),
+            query_source: verifications.query_source(&self.peer, &self.spec),
             applied: applied(&self.peer, &self.job),
             is_copied_again: recopy_detector(&self.target, &self.job, copy),
             settle: report_handler(),

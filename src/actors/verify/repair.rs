@@ -42,7 +42,7 @@ pub(super) fn report_handler() -> RowHandler {
 
 /// Returns a row handler that can repair rows on the target. If another peer takes over the job, that peer kills the handler's
 /// connection, which stops the repair.
-pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_source: QuerySource) -> RowHandler {
+pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, query_source: QuerySource) -> RowHandler {
     let peer = peer.clone();
     let job = job.clone();
     let sink = sink.clone();
@@ -50,7 +50,7 @@ pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, a
         let peer = peer.clone();
         let job = job.clone();
         let sink = sink.clone();
-        let ask_source = ask_source.clone();
+        let query_source = query_source.clone();
         Box::pin(async move {
             let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
             let mut outcomes = wrong
@@ -61,7 +61,7 @@ pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, a
                 let status = sink_status(&peer, &job.name).await.ok_or(NOT_HERE)?;
                 let mut writer = RepairWriter {
                     rows: RowRepair::open(&sink, &job, status.epoch, &table).await?,
-                    ask_source,
+                    query_source,
                     table,
                     wrong: &wrong,
                 };
@@ -135,7 +135,7 @@ enum RepairOutcome {
 
 struct RepairWriter<'a> {
     rows: RowRepair,
-    ask_source: QuerySource,
+    query_source: QuerySource,
     table: Arc<TableSchema>,
     wrong: &'a [DifferingRow],
 }
@@ -196,7 +196,7 @@ impl RepairWriter<'_> {
             RowIdentity::Alike { digest, .. } => RowsRequest::Alike(digest.clone()),
             RowIdentity::Key(_) => RowsRequest::Contents(some.iter().filter_map(|at| self.wrong[*at].key().cloned()).collect()),
         };
-        let confirmed = timeout(CONFIRM_TIMEOUT, (self.ask_source)(self.table.clone(), question)).await;
+        let confirmed = timeout(CONFIRM_TIMEOUT, (self.query_source)(self.table.clone(), question)).await;
         let tried = match confirmed {
             Ok(Ok(answer)) if self.is_unchanged(some, &answer)? => RepairOutcome::Written,
             Ok(Ok(_)) => RepairOutcome::Changed,

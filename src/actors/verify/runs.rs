@@ -266,13 +266,13 @@ impl Verifications {
             stop: stop.clone(),
         };
         self.lock().insert(job.clone(), comparison);
-        let ask_source = self.ask_source(peer, spec);
+        let query_source = self.query_source(peer, spec);
         let args = VerifyArgs {
             tables,
             target: spec.sink.endpoint().clone(),
             digesters: self.digesters.clone(),
-            settle: repair_handler(peer, &job, sink, ask_source.clone()),
-            ask_source,
+            settle: repair_handler(peer, &job, sink, query_source.clone()),
+            query_source,
             applied: if is_finished {
                 Arc::new(|| {
                     Some(Applied {
@@ -302,7 +302,7 @@ impl Verifications {
 
     /// Returns a function that queries the source through a peer, which may be this one. The function uses the first peer that is
     /// eligible for the source task and can log in.
-    pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
+    pub(super) fn query_source(&self, peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
         let peer = peer.clone();
         let spec = Arc::new(spec.clone());
         let known = self.clone();
@@ -319,7 +319,7 @@ impl Verifications {
                 ));
                 for source in source_peers(&peer, &spec) {
                     outcome = known
-                        .ask_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows)
+                        .query_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows)
                         .await;
                     if !outcome
                         .as_ref()
@@ -333,7 +333,7 @@ impl Verifications {
         })
     }
 
-    async fn ask_peer(
+    async fn query_peer(
         &self,
         peer: &PeerHandle,
         source: &NodeId,
@@ -414,7 +414,7 @@ async fn is_comparable(peer: &PeerHandle, job: &JobName) -> bool {
 /// Compares the tables, and then lists the missing tables: those that the job selects on the source but has not created on the
 /// target.
 async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
-    let ask_source = args.ask_source.clone();
+    let query_source = args.query_source.clone();
     let applied = args.applied.clone();
     let report = args.report.clone();
     let first = args.tables.first().cloned();
@@ -426,7 +426,7 @@ async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Resul
         let known: BTreeSet<_> = target.tables(job).await?.0.into_iter().map(|table| table.name).collect();
         Ok::<_, FlowError>(selected.into_iter().filter(|name| !known.contains(name)).collect::<Vec<_>>())
     };
-    let selected = ask_source(first, RowsRequest::TableNames).await?;
+    let selected = query_source(first, RowsRequest::TableNames).await?;
     let mut missing = unknown(selected.tables).await?;
     if !missing.is_empty() {
         comparison::await_applied(&applied, &selected.executed).await?;

@@ -120,7 +120,7 @@ struct NomadCall {
 impl NomadCall {
     /// Handles one request. Returns `None` if there is no such path or object.
     async fn answer(&self, method: &Method, path: &str) -> Result<Option<Value>, CommandError> {
-        Access::read(Role::Viewer, AccessScope::Jobs).check(&self.context.caller, "Nomad's API")?;
+        Access::read(Role::Viewer, AccessScope::Jobs).check(&self.context.caller)?;
         let segments: Vec<_> = path
             .strip_prefix("/v1/")
             .unwrap_or_default()
@@ -163,7 +163,7 @@ impl NomadCall {
     async fn register(&self, view: &NomadView) -> Result<Value, CommandError> {
         let file = self.job_text()?;
         let request = self.json();
-        Access::write(Role::Operator, AccessScope::Text).check(&self.context.caller, "submit")?;
+        Access::write(Role::Operator, AccessScope::Text).check(&self.context.caller)?;
         let known = file
             .any_job_name()
             .await
@@ -230,7 +230,7 @@ impl NomadCall {
     /// deleting it and submitting it again.
     async fn deregister(&self, view: &NomadView, id: &str) -> Result<Value, CommandError> {
         let job = job_name(id)?;
-        Access::write(Role::Operator, AccessScope::Job(&job)).check(&self.context.caller, "stop")?;
+        Access::write(Role::Operator, AccessScope::Job(&job)).check(&self.context.caller)?;
         if view.job(id).is_some() {
             let hide = self.query.get("purge").is_some_and(|purge| purge == "true");
             self.run(Command::Stop(Stop { job, hide, fence: false })).await?;

@@ -38,7 +38,7 @@ MYSQL_PWD, ~/.my.cnf, or a prompt. No cluster is needed.";
 /// Copy a schema in one step, without a cluster
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
-pub struct CopySchema {
+pub struct CopyCommand {
     /// mysql://USER@HOST[:PORT]/SCHEMA
     source: String,
     /// A MySQL URL, kafka://HOST[:PORT]/TOPIC_PREFIX, or - for JSON lines
@@ -60,7 +60,7 @@ pub struct CopySchema {
     print_job: bool,
 }
 
-impl CopySchema {
+impl CopyCommand {
     /// Returns the exit code.
     pub(super) fn run(&self, is_json: bool) -> Result<u8, CommandError> {
         let (source, target) = DatabaseUrl::pair(&self.source, &self.target)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::copy::CopySchema;
+use crate::cli::copy::CopyCommand;
 use crate::cli::database_url::UrlKind;
 use crate::cli::init::NewJob;
 use crate::cli::poll::poll;
@@ -38,7 +38,7 @@ const HEARTBEAT_WAIT: Duration = Duration::from_millis(1500);
 
 pub(super) struct CopyRun<'a> {
     peer: &'a EmbeddedPeer,
-    flags: &'a CopySchema,
+    flags: &'a CopyCommand,
     is_json: bool,
     progress: ProgressDisplay,
     /// Whether the job was accepted. If it was, the target may have changed.
@@ -46,7 +46,7 @@ pub(super) struct CopyRun<'a> {
 }
 
 impl<'a> CopyRun<'a> {
-    pub(super) fn new(peer: &'a EmbeddedPeer, flags: &'a CopySchema, is_json: bool) -> Self {
+    pub(super) fn new(peer: &'a EmbeddedPeer, flags: &'a CopyCommand, is_json: bool) -> Self {
         Self {
             peer,
             flags,

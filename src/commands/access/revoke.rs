@@ -160,7 +160,7 @@ impl ResponseText for RevocationView {
             let _ = writeln!(
                 text,
                 "Warning: not confirmed by {}. A peer that is down is updated when it returns; a peer whose version lacks \
-                 `revoke` ignores the change.",
+                 revocations ignores the change.",
                 self.silent.join(", ")
             );
         }

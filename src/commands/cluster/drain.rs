@@ -116,11 +116,7 @@ fn no_response(fault: Fault) -> CommandError {
 /// Finds a peer by name or id. A live peer takes precedence over former peers of the same name.
 fn named_peer(peer: &PeerHandle, name: &str) -> Result<Member, CommandError> {
     let view = peer.view();
-    let named: Vec<&Member> = view
-        .roster
-        .iter()
-        .filter(|member| member.name == name || member.id.0 == name)
-        .collect();
+    let named: Vec<&Member> = view.roster.iter().filter(|member| member.has_name_or_id(name)).collect();
     let living: Vec<&Member> = named.iter().copied().filter(|member| member.is_live()).collect();
     match (living.as_slice(), named.first()) {
         ([one], _) => Ok((*one).clone()),

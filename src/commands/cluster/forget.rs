@@ -47,11 +47,7 @@ impl PeerCommand for ForgetPeer {
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
         let name = &self.peer;
         let view = peer.view();
-        let named: Vec<&Member> = view
-            .roster
-            .iter()
-            .filter(|member| member.name == *name || member.id.0 == *name)
-            .collect();
+        let named: Vec<&Member> = view.roster.iter().filter(|member| member.has_name_or_id(name)).collect();
         if named.iter().any(|member| member.is_live()) {
             return Err(CommandError::exists(Fault::new(
                 ErrorCode::PeerStillAlive,

@@ -12,6 +12,8 @@ use crate::core::access::role::Role;
 use crate::telemetry::log::{self, LogError};
 
 /// Show or change a peer's log level, until it restarts
+///
+/// This applies to the peer that answers the command. Select another peer with --address.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer node log debug")]
 pub struct LogLevel {

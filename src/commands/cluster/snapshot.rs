@@ -289,7 +289,7 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
             (true, true) => RestoreOutcome::Mirrored,
             (true, false) => RestoreOutcome::Removed,
             (false, true) if !is_foreign => RestoreOutcome::Kept,
-            (false, false) if original.is_alive() && !Cutover::has_retired(original) => RestoreOutcome::Purged,
+            (false, false) if original.is_alive() && !Cutover::is_retired(original) => RestoreOutcome::Purged,
             (false, _) => continue,
         };
         records.insert(original.name.clone(), outcome);

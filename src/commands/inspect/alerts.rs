@@ -264,7 +264,7 @@ async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSett
 }
 
 async fn open_test(peer: &PeerHandle) -> Result<(), CommandError> {
-    let cluster = health::ask_all(peer).await;
+    let cluster = health::query_all(peer).await;
     if !cluster.peers().values().any(|health| health.has_receivers) {
         return Err(CommandError::invalid(Fault::new(
             ErrorCode::NoAlertReceiver,
@@ -336,7 +336,7 @@ impl AlertsView {
 
     async fn with_receivers(mut self, peer: &PeerHandle) -> Self {
         let receivers = self.receivers.insert(Vec::new());
-        for (peer, health) in health::ask_all(peer).await.peers() {
+        for (peer, health) in health::query_all(peer).await.peers() {
             receivers.extend(health.receivers.iter().map(|(name, receiver)| ReceiverView {
                 name: name.clone(),
                 peer: peer.clone(),

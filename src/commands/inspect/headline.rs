@@ -288,7 +288,7 @@ pub(crate) mod tests {
     use crate::commands::inspect::status::HoldView;
     use crate::core::error_code::ErrorCode;
     use crate::core::health::summary::Desired;
-    use crate::core::job::status::{ErrorReport, LockHolder, Repeated};
+    use crate::core::job::status::{ErrorRepetition, ErrorReport, LockHolder};
     use crate::core::job::task_report::RetryReport;
     use crate::core::wall_time::parse_rfc3339;
 
@@ -379,7 +379,7 @@ pub(crate) mod tests {
     fn start_failure_shows_time_and_fix() {
         let mut error = error(ErrorCode::LoginRefused, "access denied", "check the password");
         error.text = "`10.0.0.2:3306` answered access denied".into();
-        error.repeated = Some(Repeated {
+        error.repeated = Some(ErrorRepetition {
             times: 7,
             since: "2026-12-23T13:00:00Z".into(),
         });

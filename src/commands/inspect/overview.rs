@@ -231,7 +231,7 @@ impl JobOverview {
                 .and_then(|claim| site(claim.source.as_ref()?).zip(site(&claim.owner))),
             held_by: manual.map(|hold| hold.author.clone()),
             holds_digest: record.holds_digest(),
-            is_retired: Cutover::has_retired(record),
+            is_retired: Cutover::is_retired(record),
             cause,
             detail: None,
         }

@@ -9,7 +9,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -37,7 +37,11 @@ impl PeerCommand for Show {
 
     async fn run(self, peer: &PeerHandle) -> Result<JobFileView, CommandError> {
         let record = live_job(peer, &self.job)?;
-        let spec = peer.view().summary(&record).spec.map_or_else(|| readable_spec(&record), Ok)?;
+        let spec = peer
+            .view()
+            .summary(&record)
+            .spec
+            .map_or_else(|| parse_stored_spec(&record), Ok)?;
         Ok(JobFileView {
             name: self.job.0,
             version: record.version(),

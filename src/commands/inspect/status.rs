@@ -35,7 +35,7 @@ use crate::core::job::register::Register;
 use crate::core::job::spec::{SinkSpec, Task, address};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
-    Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
+    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
     SourceStatus, TableProgress, TaskTotals,
 };
 use crate::core::job::task_report::{RetryReport, TaskReport};
@@ -426,7 +426,7 @@ pub struct CopyView {
     pub eta_ms: Option<u64>,
     /// Why the copy is not reading at the moment; absent while it is reading.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held: Option<CopyHeld>,
+    pub held: Option<CopySuspension>,
     pub tables_detail: Vec<TableProgress>,
 }
 

@@ -482,7 +482,7 @@ mod tests {
     use crate::core::apply::row_by_row::{Reason, RowByRow};
     use crate::core::error_code::ErrorCode;
     use crate::core::health::summary::Desired;
-    use crate::core::job::status::{CopyHeld, LargeTransaction, SinkStatus};
+    use crate::core::job::status::{CopySuspension, LargeTransaction, SinkStatus};
     use crate::core::verify::continuous::PassResult;
 
     #[test]
@@ -546,7 +546,7 @@ mod tests {
         view.copy = CopyView {
             tables_done: Some(0),
             tables: Some(1),
-            held: Some(CopyHeld {
+            held: Some(CopySuspension {
                 lag_ms: 12_000,
                 lag_max_ms: 10_000,
             }),
@@ -565,7 +565,7 @@ mod tests {
     fn repeated_and_resolved_errors_are_summarized() {
         let error = ErrorReport {
             class: crate::core::disposition::Disposition::Replace,
-            repeated: Some(crate::core::job::status::Repeated {
+            repeated: Some(crate::core::job::status::ErrorRepetition {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),
             }),

@@ -16,7 +16,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::live_job;
-use crate::commands::text::{count, table, write_wrapped};
+use crate::commands::text::{count, plural, table, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -381,11 +381,7 @@ fn is_number_like(text: &str) -> bool {
 }
 
 fn rows(number: u64) -> String {
-    if number == 1 {
-        "1 row".into()
-    } else {
-        format!("{} rows", count(number))
-    }
+    plural(number, "row")
 }
 
 fn repair(text: &str) -> Result<Repair, CommandError> {

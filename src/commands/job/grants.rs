@@ -11,10 +11,10 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
-use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
+use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 
@@ -108,7 +108,7 @@ impl PeerCommand for PrintGrants {
     async fn run(self, peer: &PeerHandle) -> Result<GrantsView, CommandError> {
         let spec = match self.job {
             JobOrText::Text(text) => text.parse().await?,
-            JobOrText::Name(name) => readable_spec(&*live_job(peer, &name)?)?,
+            JobOrText::Name(name) => parse_stored_spec(&*live_job(peer, &name)?)?,
         };
         // Reject names with control characters. In the printed SQL, a line break in a name could end a comment or a `mysql`
         // client command, and inject a statement.
@@ -166,7 +166,11 @@ impl ResponseText for GrantsView {
         let mut text = String::new();
         for (side, account) in [("source", &self.grants.source), ("target", &self.grants.target)] {
             let _ = writeln!(text, "-- On the {side} of {}, {}:", self.name, account.address);
-            for need in [GrantNeed::Always, GrantNeed::Sometimes, GrantNeed::CheckOnly] {
+            for need in [
+                GrantRequirement::Always,
+                GrantRequirement::Sometimes,
+                GrantRequirement::CheckOnly,
+            ] {
                 write_statements(&mut text, account, need);
             }
             if side == "source" {
@@ -177,9 +181,13 @@ impl ResponseText for GrantsView {
     }
 }
 
-fn write_statements(text: &mut String, account: &AccountGrants, need: GrantNeed) {
-    let about_check = if need == GrantNeed::CheckOnly { "`peer check` " } else { "" };
-    let comment = if need == GrantNeed::Always { "" } else { "-- " };
+fn write_statements(text: &mut String, account: &AccountGrants, need: GrantRequirement) {
+    let about_check = if need == GrantRequirement::CheckOnly {
+        "`peer check` "
+    } else {
+        ""
+    };
+    let comment = if need == GrantRequirement::Always { "" } else { "-- " };
     let mut reason = "";
     for statement in account.statements.iter().filter(|statement| statement.need == need) {
         if statement.reason != reason {

@@ -14,7 +14,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch, table_error};
-use crate::commands::target::{TargetView, endpoint, readable_spec, target_error};
+use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -93,7 +93,7 @@ impl Resume {
 /// the job is not mirrored.
 async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<TargetView>, CommandError> {
     let Some(from) = record.mirrored_from() else { return Ok(None) };
-    let sink = readable_spec(record)?.sink.kind;
+    let sink = parse_stored_spec(record)?.sink.kind;
     let failed = |error| target_error(&record.name, &sink, "the job is still stopped", ("resume", ""), error);
     let obstacle = match read_fence(&record.job_id(), &sink).await.map_err(failed)? {
         Some(fence) if fence.owner_name == FenceRow::RETIRED || from.is_switching && fence.instance != *record.instance() => {
@@ -221,7 +221,7 @@ pub(super) async fn hold_until_resume(peer: &PeerHandle, job: &JobName, reason: 
 /// Fences the job's owner on the target. The job must already have a hold, so that no other peer becomes its owner.
 async fn fence_owner(peer: &PeerHandle, job: &JobName, stop: ChangeView) -> Result<ChangeView, CommandError> {
     let record = live_job(peer, job)?;
-    let sink = readable_spec(&record)?.sink.kind;
+    let sink = parse_stored_spec(&record)?.sink.kind;
     let left = "the job is held, but its owner was not fenced";
     let ended = fence_target(peer, &record, &sink).await;
     let ended = ended.map_err(|error| target_error(job, &sink, left, ("stop", "--fence"), error))?;

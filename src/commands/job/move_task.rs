@@ -18,7 +18,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::next_version;
 use crate::commands::job_change::live_job;
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
@@ -111,7 +111,7 @@ impl MoveView {
                 "see `peer status`; a task can be moved only while its job is running",
             ));
         }
-        let mut spec = readable_spec(&record)?;
+        let mut spec = parse_stored_spec(&record)?;
         (spec.source.preferences.chosen, spec.sink.preferences.chosen) = (None, None);
         let placed = JobRankings::new(
             &spec,

@@ -412,17 +412,10 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
         write_field(text, "", &format!("and {more} more"));
     }
     for finding in &view.other_jobs {
-        let Finding {
-            id,
-            severity,
-            found,
-            expected,
-            fix,
-            ..
-        } = finding;
-        write_wrapped(text, "jobs", &format!("{} {id}: {found}", severity.as_str()), width);
-        if *severity > Severity::Ok {
-            write_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
+        let words = format!("{} {}: {}", finding.severity.as_str(), finding.id, finding.found);
+        write_wrapped(text, "jobs", &words, width);
+        if finding.severity > Severity::Ok {
+            write_wrapped(text, "", &format!("expected {}; {}", finding.expected, finding.fix), width);
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_during_switch};
-use crate::commands::target::{TargetView, endpoint, readable_spec, target_error};
+use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::job::pair;
@@ -63,7 +63,7 @@ impl PeerCommand for Purge {
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         refuse_during_switch(&*live_job(peer, &self.job)?)?;
         if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {
-            return Err(CommandError::exists(pair::still_needed(&self.job, &other.name)));
+            return Err(CommandError::exists(pair::needed_by_reverse_error(&self.job, &other.name)));
         }
         if self.target {
             return purge_with_target(peer, &self.job).await;
@@ -77,7 +77,7 @@ impl PeerCommand for Purge {
 async fn purge_with_target(peer: &PeerHandle, job: &JobName) -> Result<ChangeView, CommandError> {
     hold_until_resume(peer, job, "purge --target").await?;
     let record = live_job(peer, job)?;
-    let sink = readable_spec(&record)?.sink.kind;
+    let sink = parse_stored_spec(&record)?.sink.kind;
     let left = "the job is held, but was not purged";
     let forgot = purge_target(peer, &record, &sink).await;
     let forgot = forgot.map_err(|error| target_error(job, &sink, left, ("purge", "--target"), error))?;

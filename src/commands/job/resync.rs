@@ -18,7 +18,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::live_job;
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::core::access::role::Role;
 use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
@@ -92,7 +92,7 @@ impl PeerCommand for Resync {
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let record = live_job(peer, &self.job)?;
-        let spec = readable_spec(&record)?;
+        let spec = parse_stored_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
         let own = job_tables(peer.me(), &spec).await;
         let asked = self

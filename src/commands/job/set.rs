@@ -13,7 +13,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, check_references, next_version};
 use crate::commands::job_change::live_job;
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::config::job_set::parse_settings;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -73,7 +73,7 @@ impl PeerCommand for Set {
         let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
         let record = live_job(peer, &self.job)?;
         if let Some(setting) = settings.iter().find(|setting| setting.affects_conflicts()) {
-            readable_spec(&record)?
+            parse_stored_spec(&record)?
                 .require_mysql(&format!("`{setting}`"))
                 .map_err(CommandError::invalid)?;
         }

@@ -276,8 +276,9 @@ pub struct SubmitView {
     pub warnings: Vec<CheckLine>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::AsRefStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum SubmitResult {
     Accepted,
     /// The job already exists with identical text.
@@ -305,11 +306,7 @@ impl SubmitView {
 
 impl ResponseText for SubmitView {
     fn text(&self, width: u16) -> String {
-        let done = match self.result {
-            SubmitResult::Accepted => "accepted",
-            SubmitResult::Unchanged => "unchanged",
-            SubmitResult::Updated => "updated",
-        };
+        let done = self.result.as_ref();
         let adopted = self.adopted_epoch.map_or_else(String::new, |epoch| {
             format!("resumes from the progress that epoch {epoch} left on the target\n")
         });

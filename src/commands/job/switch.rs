@@ -17,11 +17,11 @@ use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch};
-use crate::commands::target::readable_spec;
+use crate::commands::target::parse_stored_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::cutover::failback::failback;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, switch_refused};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -157,7 +157,7 @@ impl PeerCommand for Switch {
                 let write = if self.abort {
                     CutoverAbort(last.number).write(record.incarnation)
                 } else {
-                    CutoverProceed(last.number).write(record.incarnation)
+                    CutoverApproval(last.number).write(record.incarnation)
                 };
                 change_job(peer, &self.job, JobTableChange::Register(write), "switch", None).await?;
                 Ok(SwitchView::new(&self.job, last))
@@ -169,7 +169,7 @@ impl PeerCommand for Switch {
             )),
             None if is_about_running => Err(refuse("the job was never switched", undecided)),
             Some(last) if last.phase.is_running() => Err(refuse("a switch is already in progress", "one switch at a time")),
-            Some(_) if Cutover::has_retired(&record) => Err(refuse("the job was already switched", "a streaming job")),
+            Some(_) if Cutover::is_retired(&record) => Err(refuse("the job was already switched", "a streaming job")),
             _ => self.begin(peer, &record).await,
         }
     }
@@ -222,7 +222,7 @@ impl Switch {
                 "run `peer switch` instead",
             ));
         }
-        let spec = readable_spec(record)?;
+        let spec = parse_stored_spec(record)?;
         spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
         let back = failback(&spec, StartPoint::Now).name;
         if !self.no_failback {

@@ -1,23 +1,26 @@
 //! The subject that an incident, a threshold or a mute applies to.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::ids::JobName;
 
 /// A subject is written as `*`, `orders`, `peer:bj-1`, `token:ci` or `profile:batch`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(from = "String", into = "String")]
 pub enum AlertSubject {
+    #[strum(to_string = "*")]
     Cluster,
+    #[strum(transparent)]
     Job(JobName),
     /// One peer, by its name.
+    #[strum(to_string = "peer:{0}")]
     Peer(String),
     /// One token, by its name.
+    #[strum(to_string = "token:{0}")]
     Token(String),
     /// Everything that uses this profile.
+    #[strum(to_string = "profile:{0}")]
     Profile(String),
 }
 
@@ -46,17 +49,5 @@ impl From<String> for AlertSubject {
 impl From<AlertSubject> for String {
     fn from(subject: AlertSubject) -> Self {
         subject.to_string()
-    }
-}
-
-impl fmt::Display for AlertSubject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cluster => f.write_str("*"),
-            Self::Job(job) => job.fmt(f),
-            Self::Peer(name) => write!(f, "peer:{name}"),
-            Self::Token(name) => write!(f, "token:{name}"),
-            Self::Profile(name) => write!(f, "profile:{name}"),
-        }
     }
 }

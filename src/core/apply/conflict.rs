@@ -4,12 +4,11 @@
 //! `mysql::sink::ownership::conflict_store` stores the records on the target, and `commands::inspect::conflicts` shows them. This
 //! module does not decode rows: images arrive as readable values.
 
-use std::fmt;
-
-use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
+use crate::core::choice::choice;
+use crate::core::object_entries::read_entries;
 use crate::core::stream::transaction_set::TransactionSet;
 
 /// The number of conflict records kept per job; older conflicts are only counted. The value is a guess: enough to show a
@@ -19,30 +18,22 @@ pub const CONFLICTS_KEPT: u64 = 100;
 /// records are the only trace of the changes that lost a conflict.
 pub const PAIR_CONFLICTS_KEPT: u64 = 100_000;
 
-/// `[sink] on_conflict`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum OnConflict {
-    /// The job pauses until an operator acts. No part of the transaction is applied.
-    #[default]
-    Pause,
-    /// The source's row replaces any conflicting rows.
-    SourceWins,
-    /// The change is skipped.
-    TargetWins,
-    /// If both sites of a two-way pair change a row concurrently, the newer change wins.
-    Newest,
+choice! {
+    /// `[sink] on_conflict`.
+    OnConflict {
+        /// The job pauses until an operator acts. No part of the transaction is applied.
+        #[default]
+        Pause = "pause",
+        /// The source's row replaces any conflicting rows.
+        SourceWins = "source-wins",
+        /// The change is skipped.
+        TargetWins = "target-wins",
+        /// If both sites of a two-way pair change a row concurrently, the newer change wins.
+        Newest = "newest",
+    }
 }
 
 impl OnConflict {
-    /// Each policy with its name in job.toml.
-    pub const WORDS: [(&'static str, Self); 4] = [
-        ("pause", Self::Pause),
-        ("source-wins", Self::SourceWins),
-        ("target-wins", Self::TargetWins),
-        ("newest", Self::Newest),
-    ];
-
     /// Returns the policy that the reverse job needs in order to keep the same rows.
     #[must_use]
     pub fn mirrored(self) -> Self {
@@ -58,21 +49,19 @@ impl OnConflict {
     pub fn decision(self) -> &'static str {
         match self {
             Self::Pause => "paused",
-            Self::SourceWins => "source-wins",
-            Self::TargetWins => "target-wins",
-            Self::Newest => "newest",
+            other => other.as_str(),
         }
     }
 }
 
-/// `[apply] check`: which parts of the target's row are compared with the source's before image.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RowCheck {
-    #[default]
-    Key,
-    /// Every column, byte by byte.
-    Image,
+choice! {
+    /// `[apply] check`: which parts of the target's row are compared with the source's before image.
+    RowCheck {
+        #[default]
+        Key = "key",
+        /// Every column, byte by byte.
+        Image = "image",
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,23 +102,7 @@ impl Serialize for RowDisplay {
 
 impl<'de> Deserialize<'de> for RowDisplay {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Columns;
-        impl<'de> Visitor<'de> for Columns {
-            type Value = RowDisplay;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a row as an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RowDisplay, A::Error> {
-                let mut columns = Vec::new();
-                while let Some(column) = map.next_entry()? {
-                    columns.push(column);
-                }
-                Ok(RowDisplay(columns))
-            }
-        }
-        deserializer.deserialize_map(Columns)
+        read_entries(deserializer, "a row as an object").map(Self)
     }
 }
 

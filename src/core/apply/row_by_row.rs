@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
@@ -76,17 +77,13 @@ impl RowByRowLog {
     pub(crate) fn record(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
         for effect in group.tables.iter().filter(|effect| !effect.in_order.is_empty()) {
             let Some(table) = tables.get(effect.table) else { continue };
-            let mut rows_of: BTreeMap<Reason, u64> = BTreeMap::new();
-            for reason in effect
+            let reasons = effect
                 .in_order
                 .iter()
-                .filter_map(|change| reason_of(change, &effect.in_order[0], table))
-            {
-                *rows_of.entry(reason).or_default() += 1;
-            }
-            for (reason, rows) in rows_of {
+                .filter_map(|change| reason_of(change, &effect.in_order[0], table));
+            for (rows, reason) in reasons.dedup_with_count() {
                 let seen = self.0.entry((table.schema.name.clone(), reason)).or_default();
-                seen.rows += rows;
+                seen.rows += rows as u64;
                 seen.at = now;
             }
         }

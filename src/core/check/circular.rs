@@ -381,7 +381,7 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[Oth
         let hops: BTreeSet<(Address, Address)> = jobs.iter().filter(carries).map(hop).collect();
         let (from, to) = hops
             .iter()
-            .find_map(|(from, _)| Some((from, reached_twice(&hops, &[from], &mut HashSet::new())?)))?;
+            .find_map(|(from, _)| Some((from, first_revisited_server(&hops, &[from], &mut HashSet::new())?)))?;
         let found = format!(
             "changes to {} would be replicated from {}:{} to {}:{} by two paths",
             table.source, from.0, from.1, to.0, to.1
@@ -398,7 +398,7 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[Oth
 }
 
 /// Traces a change that has passed through the servers in `path`, and returns the first server that it reaches twice.
-fn reached_twice<'a>(
+fn first_revisited_server<'a>(
     hops: &'a BTreeSet<(Address, Address)>,
     path: &[&'a Address],
     reached: &mut HashSet<&'a Address>,
@@ -408,7 +408,7 @@ fn reached_twice<'a>(
         .filter(|(from, to)| path.last() == Some(&from) && !path.contains(&to));
     onward.find_map(|(_, to)| {
         if reached.insert(to) {
-            reached_twice(hops, &[path, &[to]].concat(), reached)
+            first_revisited_server(hops, &[path, &[to]].concat(), reached)
         } else {
             Some(to)
         }

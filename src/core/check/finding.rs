@@ -43,15 +43,7 @@ pub struct Finding {
 impl Finding {
     pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
         let found: String = found.into();
-        Self {
-            id,
-            severity: Severity::Ok,
-            object: object.into(),
-            expected: found.clone(),
-            found: found.into(),
-            fix: Redactable::default(),
-            is_advice: false,
-        }
+        Self::bad(Severity::Ok, id, object, &found, &found, "")
     }
 
     pub fn warn(
@@ -104,13 +96,7 @@ impl Finding {
     }
 
     pub fn fault(&self) -> Fault {
-        Fault {
-            code: self.id,
-            object: self.object.clone(),
-            found: self.found.clone(),
-            expected: self.expected.clone(),
-            fix: self.fix.clone(),
-        }
+        Fault::new(self.id, &self.object, &self.found, &self.expected, &self.fix)
     }
 }
 

@@ -30,7 +30,7 @@ const LABELS_REASON: &str =
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum GrantNeed {
+pub enum GrantRequirement {
     /// Without this grant, the job fails or runs more slowly.
     Always,
     /// Needed only if the statement's stated reason applies.
@@ -43,7 +43,7 @@ pub enum GrantNeed {
 pub struct GrantStatement {
     /// The SQL, without a semicolon.
     pub sql: String,
-    pub need: GrantNeed,
+    pub need: GrantRequirement,
     pub reason: String,
 }
 
@@ -78,12 +78,14 @@ impl JobGrants {
 
     /// Returns the additional grants that `peer switch` needs. In the failback job, the two accounts swap roles.
     pub fn for_switch(spec: &JobSpec) -> Self {
-        use GrantNeed::Always;
+        use GrantRequirement::Always;
         let Self { mut source, mut target } = Self::new(&failback(spec, StartPoint::Now));
         let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().map(target_scope));
         for account in [&mut source, &mut target] {
             account.statements.drain(..2);
-            account.statements.retain(|statement| statement.need != GrantNeed::CheckOnly);
+            account
+                .statements
+                .retain(|statement| statement.need != GrantRequirement::CheckOnly);
             account
                 .statements
                 .iter_mut()
@@ -96,7 +98,7 @@ impl JobGrants {
                 reason,
             );
             account.grant(
-                GrantNeed::Sometimes,
+                GrantRequirement::Sometimes,
                 "SUPER",
                 EVERYTHING,
                 "only on MySQL 5.7, where no lesser privilege can set read_only",
@@ -116,7 +118,7 @@ impl JobGrants {
 }
 
 fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
-    use GrantNeed::{Always, CheckOnly, Sometimes};
+    use GrantRequirement::{Always, CheckOnly, Sometimes};
     let mut account = AccountGrants::new(&spec.source.endpoint);
     if !spec.source.endpoint.ignores_binlog {
         account.grant(Always, &BINLOG_PRIVILEGES.join(", "), EVERYTHING, "reads the binary log");
@@ -162,7 +164,7 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
 fn kafka_target(sink: &KafkaSink) -> AccountGrants {
     let statement = |sql| GrantStatement {
         sql,
-        need: GrantNeed::Sometimes,
+        need: GrantRequirement::Sometimes,
         reason: "in a shell, if the Kafka cluster has ACLs".to_owned(),
     };
     AccountGrants {
@@ -173,7 +175,7 @@ fn kafka_target(sink: &KafkaSink) -> AccountGrants {
 }
 
 fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
-    use GrantNeed::{Always, CheckOnly, Sometimes};
+    use GrantRequirement::{Always, CheckOnly, Sometimes};
     let mut account = AccountGrants::new(&sink.endpoint);
     let tables = [&ROW_PRIVILEGES[..], &DEFINITION_PRIVILEGES].concat().join(", ");
     let reason = "writes rows, creates and alters tables, and finds triggers and events that would also write to these tables";
@@ -237,7 +239,7 @@ impl AccountGrants {
         let account = format!("'{}'@'%'", endpoint.user.replace('\\', "\\\\").replace('\'', "''"));
         let create = GrantStatement {
             sql: format!("CREATE USER IF NOT EXISTS {account} ACCOUNT LOCK"),
-            need: GrantNeed::Always,
+            need: GrantRequirement::Always,
             reason: format!(
                 "replace {PASSWORD} with the job's password in quotes; this changes the password of an existing account"
             ),
@@ -253,7 +255,7 @@ impl AccountGrants {
         }
     }
 
-    fn grant(&mut self, need: GrantNeed, privileges: &str, scope: &str, reason: &str) {
+    fn grant(&mut self, need: GrantRequirement, privileges: &str, scope: &str, reason: &str) {
         self.statements.push(GrantStatement {
             sql: format!("GRANT {privileges} ON {scope} TO {}", self.account),
             need,
@@ -262,7 +264,7 @@ impl AccountGrants {
     }
 
     fn grant_for_objects(&mut self, schemas: &[String], trial_schema: &str) {
-        use GrantNeed::Sometimes;
+        use GrantRequirement::Sometimes;
         let reason = "only for --objects: creates views, routines, triggers and events";
         for scope in schemas {
             self.grant(
@@ -390,7 +392,7 @@ mod tests {
     use crate::core::table::schema::TableName;
 
     fn needed(account: &AccountGrants) -> Vec<&str> {
-        let always = account.statements.iter().filter(|one| one.need == GrantNeed::Always);
+        let always = account.statements.iter().filter(|one| one.need == GrantRequirement::Always);
         always.map(|one| one.sql.as_str()).collect()
     }
 

@@ -49,7 +49,7 @@ impl SchemaFilter {
 impl LogSettings {
     /// Checks the settings for a job that reads `schemas`. If the job has a loop guard, `marks` is its meta schema.
     pub(crate) fn findings(&self, schemas: &[String], marks: Option<&str>) -> [Finding; 2] {
-        [self.filters(schemas, marks), self.replication(marks)]
+        [self.filters(schemas, marks), self.check_replication(marks)]
     }
 
     fn filters(&self, schemas: &[String], marks: Option<&str>) -> Finding {
@@ -77,7 +77,7 @@ impl LogSettings {
         Finding::fail(code, object, found, "every change in the binary log", fix)
     }
 
-    fn replication(&self, marks: Option<&str>) -> Finding {
+    fn check_replication(&self, marks: Option<&str>) -> Finding {
         let code = ErrorCode::UnloggedReplication;
         let object = "native replication into the source";
         let (found, fix) = match marks {

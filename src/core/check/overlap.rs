@@ -4,8 +4,9 @@
 //! (`mysql::preflight::other_jobs`). `findings` treats both alike for `peer plan`, `peer check` and `peer submit`. It uses the
 //! same rule as the check at job start (`core::scope::fan_in::may_collide`). Pure.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::check::finding::{Finding, Severity};
@@ -94,10 +95,7 @@ pub enum Certainty {
 
 /// Returns the tables and patterns in another job's spec that map to the same target tables as `own`.
 pub(crate) fn overlaps_with_job(other: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
-    let mut writers: Vec<OverlappingTable> = Vec::new();
-    for table in own {
-        writers.extend(writers_into(other, &table.target));
-    }
+    let mut writers: Vec<OverlappingTable> = own.iter().flat_map(|table| writers_into(other, &table.target)).collect();
     writers.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     writers.dedup();
     writers
@@ -197,10 +195,7 @@ fn collisions<'a>(
     own: &[JobTableInfo],
     writers: &'a [OverlappingTable],
 ) -> (Vec<&'a OverlappingTable>, Vec<&'a OverlappingTable>) {
-    let mut by_target: HashMap<String, Vec<&OverlappingTable>> = HashMap::new();
-    for writer in writers {
-        by_target.entry(writer.target.to_lowercase()).or_default().push(writer);
-    }
+    let by_target = writers.iter().into_group_map_by(|writer| writer.target.to_lowercase());
     let mut certain = Vec::new();
     let mut doubtful = Vec::new();
     let mut reported = HashSet::new();
@@ -300,10 +295,10 @@ pub(crate) mod tests {
     /// Returns the finding for a job that replicates `shop.orders` with `filter` while `other` also exists.
     fn reported(filter: &str, other: &JobSpec) -> (Severity, String) {
         let own = vec![rule("shop", "orders", "", filter)];
-        reported_of(own, other)
+        overlap_finding(own, other)
     }
 
-    fn reported_of(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
+    fn overlap_finding(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
         let mut own = JobTableInfo::named(&job("new", own, vec![]));
         own[0].key = Some(vec!["id".into()]);
         let found = findings(&own, &overlaps_with_job(other, &own));
@@ -317,7 +312,7 @@ pub(crate) mod tests {
 
     /// Comparing each writer with every other would take an hour here.
     #[test]
-    fn counts_fifty_thousand_writers_once_each() {
+    fn large_writer_list_is_deduplicated() {
         let other = old(rule("shop", "orders", "", ""));
         let own = JobTableInfo::named(&other);
         let writer = overlaps_with_job(&other, &own).remove(0);
@@ -359,7 +354,7 @@ pub(crate) mod tests {
             merge: true,
             ..rule("shop", "orders", "", "")
         };
-        assert_eq!(reported_of(vec![merged], &high).0, Severity::Ok);
+        assert_eq!(overlap_finding(vec![merged], &high).0, Severity::Ok);
         let by_another = old(rule("shop", "orders", "", "n >= 10"));
         assert_eq!(reported("n < 10", &by_another).0, Severity::Fail, "n is no part of the key");
     }

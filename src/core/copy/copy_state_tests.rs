@@ -112,47 +112,47 @@ fn move_key(old: i32, new: i32) -> (Vec<Change>, Vec<Row>) {
 }
 
 #[test]
-fn key_moved_from_copied_to_copied_stays_an_update() {
+fn key_update_within_copied_range_stays_an_update() {
     assert_eq!(move_key(1, 2), (vec![update((1, 1), (2, 2))], vec![]));
 }
 
 #[test]
-fn key_moved_from_copied_to_open_is_deleted_and_folded() {
+fn key_update_from_copied_range_to_open_chunk_deletes_and_adds_to_chunk() {
     assert_eq!(move_key(1, 12), (vec![delete(1, 1)], vec![row(12, 2)]));
 }
 
 #[test]
-fn key_moved_from_copied_to_unread_is_deleted() {
+fn key_update_from_copied_to_unread_range_becomes_a_delete() {
     assert_eq!(move_key(1, 30), (vec![delete(1, 1)], vec![]));
 }
 
 #[test]
-fn key_moved_from_open_to_copied_is_inserted_and_leaves_the_chunk() {
+fn key_update_from_open_chunk_to_copied_range_becomes_an_insert() {
     assert_eq!(move_key(12, 1), (vec![insert(1, 2)], vec![]));
 }
 
 #[test]
-fn key_moved_from_open_to_open_moves_in_the_chunk() {
+fn key_update_within_open_chunk_updates_the_chunk() {
     assert_eq!(move_key(12, 13), (vec![], vec![row(13, 2)]));
 }
 
 #[test]
-fn key_moved_from_open_to_unread_leaves_the_chunk() {
+fn key_update_to_unread_range_removes_row_from_chunk() {
     assert_eq!(move_key(12, 30), (vec![], vec![]));
 }
 
 #[test]
-fn key_moved_from_unread_to_copied_is_inserted() {
+fn key_update_from_unread_to_copied_range_becomes_an_insert() {
     assert_eq!(move_key(30, 1), (vec![insert(1, 2)], vec![]));
 }
 
 #[test]
-fn key_moved_from_unread_to_open_is_folded() {
+fn key_update_from_unread_range_adds_row_to_chunk() {
     assert_eq!(move_key(30, 12), (vec![], vec![row(12, 2)]));
 }
 
 #[test]
-fn key_moved_from_unread_to_unread_is_dropped() {
+fn key_update_within_unread_range_is_ignored() {
     assert_eq!(move_key(30, 31), (vec![], vec![]));
 }
 

@@ -146,7 +146,7 @@ impl Cutover {
     }
 
     /// Whether the job was switched, and so never runs again.
-    pub(crate) fn has_retired(record: &JobRecord) -> bool {
+    pub(crate) fn is_retired(record: &JobRecord) -> bool {
         !record.holds.is_empty() && Self::current(record).is_some_and(|cutover| cutover.phase == CutoverPhase::Done)
     }
 
@@ -218,9 +218,9 @@ impl Register for CutoverAbort {
 
 /// `--exec-before` has succeeded for the cut-over of this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CutoverProceed(pub u32);
+pub(crate) struct CutoverApproval(pub u32);
 
-impl Register for CutoverProceed {
+impl Register for CutoverApproval {
     const FIELD: &'static str = "cutover_proceed";
 
     fn version(&self) -> u64 {

@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn rename_onto_already_copied_table_only_drops() {
+    fn rename_to_an_already_copied_name_drops_the_old_table() {
         let moved = plan(DdlStatement::RenameTable(pairs(&[("a", "v")])));
         assert_eq!(moved, [DdlStep::Drop { table: name("a") }]);
     }

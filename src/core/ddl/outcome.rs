@@ -10,7 +10,7 @@ use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
-use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::TransactionId;
@@ -56,7 +56,7 @@ impl Entry {
 
     /// Restarts the copy. If a fully copied table would have to be emptied, a staging table is used instead, so that readers
     /// never see it incomplete.
-    fn schedule_recopy(&mut self, old_rows: OldRows) {
+    fn schedule_recopy(&mut self, old_rows: ExistingRowsAction) {
         self.table.state.is_staged |= old_rows.needs_clearing() && self.is_complete();
         self.table.state.is_replayed &= !old_rows.needs_clearing();
         let old = self
@@ -67,9 +67,9 @@ impl Entry {
             cursor: None,
             rows: 0,
             is_done: false,
-            lacks_indexes: old.lacks_indexes && old_rows != OldRows::Dropped,
-            old_rows: if old.old_rows == OldRows::Dropped {
-                OldRows::Dropped
+            lacks_indexes: old.lacks_indexes && old_rows != ExistingRowsAction::Dropped,
+            old_rows: if old.old_rows == ExistingRowsAction::Dropped {
+                ExistingRowsAction::Dropped
             } else {
                 old_rows
             },
@@ -173,14 +173,14 @@ impl DdlOutcome {
     }
 
     /// Starts the copy of a known table from its beginning.
-    pub fn schedule_recopy(&mut self, name: &TableName, old_rows: OldRows) {
+    pub fn schedule_recopy(&mut self, name: &TableName, old_rows: ExistingRowsAction) {
         if let Some(entry) = self.entry_mut(name) {
             entry.schedule_recopy(old_rows);
         }
     }
 
     /// Adds or replaces a table that was looked up on the source, and starts its copy.
-    pub fn replace(&mut self, by: &Replacement, old_rows: OldRows) {
+    pub fn replace(&mut self, by: &Replacement, old_rows: ExistingRowsAction) {
         let name = &by.table.name;
         self.catalog.forget(name);
         let state = self.table(name).map(|known| known.state.clone());
@@ -374,7 +374,7 @@ impl DdlOutcome {
                 entry.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some()) && has_unfinished_parent(&entry.table)
             };
             if let Some(at) = self.entries.iter().position(is_due) {
-                self.entries[at].schedule_recopy(OldRows::Emptied);
+                self.entries[at].schedule_recopy(ExistingRowsAction::Emptied);
                 continue;
             }
             let restarted: Vec<&TableName> = self

@@ -31,26 +31,39 @@ impl Exact {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::AsRefStr, strum::VariantArray)]
 pub enum Comparison {
+    #[strum(serialize = "=")]
     Equal,
+    #[strum(serialize = "<=>")]
     NullSafeEqual,
+    #[strum(serialize = "<>")]
     NotEqual,
+    #[strum(serialize = "<")]
     Less,
+    #[strum(serialize = "<=")]
     LessOrEqual,
+    #[strum(serialize = ">")]
     Greater,
+    #[strum(serialize = ">=")]
     GreaterOrEqual,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::AsRefStr)]
 pub enum Arithmetic {
+    #[strum(serialize = "+")]
     Add,
+    #[strum(serialize = "-")]
     Subtract,
+    #[strum(serialize = "*")]
     Multiply,
+    #[strum(serialize = "/")]
     Quotient,
     /// `DIV`
+    #[strum(serialize = "DIV")]
     Divide,
     /// `%`, `MOD`
+    #[strum(serialize = "%")]
     Modulo,
 }
 
@@ -90,33 +103,6 @@ pub enum Expr {
     },
 }
 
-impl Comparison {
-    pub fn sql(self) -> &'static str {
-        match self {
-            Self::Equal => "=",
-            Self::NullSafeEqual => "<=>",
-            Self::NotEqual => "<>",
-            Self::Less => "<",
-            Self::LessOrEqual => "<=",
-            Self::Greater => ">",
-            Self::GreaterOrEqual => ">=",
-        }
-    }
-}
-
-impl Arithmetic {
-    pub fn sql(self) -> &'static str {
-        match self {
-            Self::Add => "+",
-            Self::Subtract => "-",
-            Self::Multiply => "*",
-            Self::Quotient => "/",
-            Self::Divide => "DIV",
-            Self::Modulo => "%",
-        }
-    }
-}
-
 impl Expr {
     /// Returns the expression's canonical SQL. `names` holds the SQL for each column.
     pub fn sql(&self, names: &[String]) -> String {
@@ -131,14 +117,14 @@ impl Expr {
             Self::And(parts) => format!("({})", list(parts).join(" AND ")),
             Self::Or(parts) => format!("({})", list(parts).join(" OR ")),
             Self::Not(part) => format!("(NOT {})", part.sql(names)),
-            Self::Compare(op, a, b) => format!("({} {} {})", a.sql(names), op.sql(), b.sql(names)),
+            Self::Compare(op, a, b) => format!("({} {} {})", a.sql(names), op.as_ref(), b.sql(names)),
             Self::IsNull(part) => format!("({} IS NULL)", part.sql(names)),
             Self::In(part, items) => format!("({} IN ({}))", part.sql(names), list(items).join(", ")),
             Self::Between(part, low, high) => {
                 format!("({} BETWEEN {} AND {})", part.sql(names), low.sql(names), high.sql(names))
             }
             Self::Like(part, pattern) => format!("({} LIKE {})", part.sql(names), pattern.sql(names)),
-            Self::Arithmetic(op, a, b) => format!("({} {} {})", a.sql(names), op.sql(), b.sql(names)),
+            Self::Arithmetic(op, a, b) => format!("({} {} {})", a.sql(names), op.as_ref(), b.sql(names)),
             Self::Negative(part) => format!("(-{})", part.sql(names)),
             Self::Xor(a, b) => format!("({} XOR {})", a.sql(names), b.sql(names)),
             Self::Call(name, arguments) => format!("{name}({})", list(arguments).join(", ")),

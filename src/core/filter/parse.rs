@@ -6,6 +6,8 @@
 
 use std::collections::HashMap;
 
+use strum::VariantArray;
+
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
 use crate::core::filter::token::{FilterToken, tokens};
 use crate::core::json::json_path::JsonPath;
@@ -146,21 +148,20 @@ impl Parser {
         }
     }
 
+    /// Consumes `op` if it is next.
+    fn arithmetic_operator(&mut self, op: Arithmetic) -> bool {
+        match op {
+            Arithmetic::Divide => self.word("DIV"),
+            Arithmetic::Modulo => self.symbol("%") || self.word("MOD"),
+            _ => self.symbol(op.as_ref()),
+        }
+    }
+
     fn comparison_operator(&mut self) -> Option<Comparison> {
-        const OPERATORS: [(&str, Comparison); 8] = [
-            ("<=>", Comparison::NullSafeEqual),
-            ("<>", Comparison::NotEqual),
-            ("!=", Comparison::NotEqual),
-            ("<=", Comparison::LessOrEqual),
-            (">=", Comparison::GreaterOrEqual),
-            ("=", Comparison::Equal),
-            ("<", Comparison::Less),
-            (">", Comparison::Greater),
-        ];
-        OPERATORS
-            .into_iter()
-            .find(|(symbol, _)| self.symbol(symbol))
-            .map(|(_, op)| op)
+        if self.symbol("!=") {
+            return Some(Comparison::NotEqual);
+        }
+        Comparison::VARIANTS.iter().copied().find(|op| self.symbol(op.as_ref()))
     }
 
     /// Parses `[NOT] IN`, `[NOT] BETWEEN` and `[NOT] LIKE`.
@@ -194,39 +195,30 @@ impl Parser {
     }
 
     fn sum(&mut self) -> Parse {
+        let operators = [Arithmetic::Add, Arithmetic::Subtract];
         let mut left = self.product()?;
-        loop {
-            let op = if self.symbol("+") {
-                Arithmetic::Add
-            } else if self.symbol("-") {
-                Arithmetic::Subtract
-            } else {
-                return Ok(left);
-            };
+        while let Some(op) = operators.into_iter().find(|op| self.arithmetic_operator(*op)) {
             self.count_operator()?;
             let right = self.product()?;
             left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
         }
+        Ok(left)
     }
 
     fn product(&mut self) -> Parse {
+        let operators = [
+            Arithmetic::Multiply,
+            Arithmetic::Quotient,
+            Arithmetic::Modulo,
+            Arithmetic::Divide,
+        ];
         let mut left = self.sign()?;
-        loop {
-            let op = if self.symbol("*") {
-                Arithmetic::Multiply
-            } else if self.symbol("/") {
-                Arithmetic::Quotient
-            } else if self.symbol("%") || self.word("MOD") {
-                Arithmetic::Modulo
-            } else if self.word("DIV") {
-                Arithmetic::Divide
-            } else {
-                return Ok(left);
-            };
+        while let Some(op) = operators.into_iter().find(|op| self.arithmetic_operator(*op)) {
             self.count_operator()?;
             let right = self.sign()?;
             left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
         }
+        Ok(left)
     }
 
     fn sign(&mut self) -> Parse {

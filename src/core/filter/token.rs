@@ -3,8 +3,6 @@
 //! Used by `core::filter::parse`. Strings are read as MySQL reads them with an empty sql_mode: both kinds of quotes, doubled
 //! quotes and backslashes. Comments are rejected, because servers differ in where a comment ends.
 
-use std::fmt;
-
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::filter::expr::Exact;
@@ -13,32 +11,26 @@ use crate::core::filter::parse::ParseError;
 /// Maximum number of digits in an exact number. This fits in 128 bits with headroom for arithmetic.
 const DIGITS_MAX: usize = 36;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::Display)]
 pub(crate) enum FilterToken {
+    #[strum(to_string = "`{0}`")]
     Word(String),
     /// A name in backquotes.
+    #[strum(to_string = "the name `{0}`")]
     Quoted(String),
+    #[strum(to_string = "the number {0}")]
     Number(Exact),
     /// A number with an exponent.
+    #[strum(to_string = "the number {0}")]
     Double(String),
+    #[strum(to_string = "a string")]
     Text(String),
     /// `x'…'`.
+    #[strum(to_string = "a string")]
     Bytes(Vec<u8>),
     /// An operator or bracket.
+    #[strum(to_string = "`{0}`")]
     Symbol(&'static str),
-}
-
-impl fmt::Display for FilterToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Word(word) => write!(f, "`{word}`"),
-            Self::Quoted(name) => write!(f, "the name `{name}`"),
-            Self::Number(number) => write!(f, "the number {number}"),
-            Self::Double(text) => write!(f, "the number {text}"),
-            Self::Text(_) | Self::Bytes(_) => f.write_str("a string"),
-            Self::Symbol(symbol) => write!(f, "`{symbol}`"),
-        }
-    }
 }
 
 /// Sorted longest first, so that the longest symbol matches.

@@ -164,7 +164,7 @@ fn class(expr: &Expr, columns: &[Class]) -> Result<Class, String> {
                 _ => Err(format!("LIKE on {}", found.word())),
             }
         }
-        Expr::Arithmetic(op, a, b) => number(a, op.sql(), columns).and_then(|_| number(b, op.sql(), columns)),
+        Expr::Arithmetic(op, a, b) => number(a, op.as_ref(), columns).and_then(|_| number(b, op.as_ref(), columns)),
         Expr::Negative(part) => number(part, "-", columns),
         Expr::Call(name, arguments) => call(name, arguments, columns),
         Expr::Json(_, path) => Err(format!("`->> '{}'` requires a JSON column", path.text())),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::choice::choice;
 use crate::core::default_value::is_default;
 use crate::core::format::topic::TopicTemplate;
 
@@ -259,27 +260,6 @@ impl Default for MaxwellSpec {
     }
 }
 
-/// Defines an enum option whose keywords are the same in job.toml and in the stored job.
-macro_rules! choice {
-    ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $variant:ident = $word:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-        pub enum $name {
-            $($(#[$meta])* #[serde(rename = $word)] $variant,)*
-        }
-
-        impl $name {
-            /// All variants with their keywords, the default first.
-            pub const ALL: &[(&str, Self)] = &[$(($word, Self::$variant)),*];
-
-            /// Returns the keyword used in job.toml.
-            pub fn as_str(self) -> &'static str {
-                Self::ALL[self as usize].0
-            }
-        }
-    };
-}
-
 choice! {
     RecordFormat {
         /// Debezium's envelope, as Kafka Connect's JSON converter writes it.
@@ -429,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn debezium_version_affects_only_keys_with_schema() {
+    fn schemaless_keys_are_independent_of_debezium_version() {
         let mut old = RecordSpec::new("p");
         let mut new = RecordSpec::new("p");
         (new.debezium.compat, new.oversized) = (DebeziumVersion::V3_3, Oversized::Skeleton);

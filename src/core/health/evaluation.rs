@@ -173,7 +173,7 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
             None => situation.attention(is_lasting, has_warning),
         },
         since_ms: match situation {
-            JobSituation::Late => timeline.behind_for(context.now).map(|time| context.wall_ms_ago(time)),
+            JobSituation::Late => timeline.lagging_duration(context.now).map(|time| context.wall_ms_ago(time)),
             JobSituation::Stuck | JobSituation::Unplaced => stalled_for.map(|time| context.wall_ms_ago(time)),
             _ => job.hold().and_then(|hold| parse_rfc3339(&hold.at)),
         },

@@ -187,7 +187,7 @@ impl<'a> JobSummary<'a> {
 ///
 /// The normal sequence is unplaced → starting → copying → streaming ⇄ stalled → done. From any of these states, a job can become
 /// paused, stopped, held or failed. It returns to unplaced when its holds are lifted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantArray)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum JobPhase {
@@ -210,19 +210,6 @@ pub enum JobPhase {
 }
 
 impl JobPhase {
-    pub const ALL: [Self; 10] = [
-        Self::Unplaced,
-        Self::Starting,
-        Self::Copying,
-        Self::Streaming,
-        Self::Stalled,
-        Self::Paused,
-        Self::Stopped,
-        Self::Held,
-        Self::Failed,
-        Self::Done,
-    ];
-
     /// Whether a sink runs and its copy is complete.
     pub fn follows_source(self) -> bool {
         matches!(self, Self::Streaming | Self::Stalled)

@@ -12,7 +12,7 @@ use crate::core::ids::{Incarnation, NodeId};
 use crate::core::job::merge::effective_spec;
 use crate::core::job::record::{Extra, JobRecord, canonical_json};
 use crate::core::job::status::ErrorReport;
-use crate::core::job::update_plan::fixed_part;
+use crate::core::job::update_plan::static_fields;
 use crate::core::stable_hash::hash64;
 
 /// Maximum number of moves stored per job, at about 400 bytes each. `reschedule.attempts` in a job file may be at most half this
@@ -55,7 +55,7 @@ impl RunId {
         Some(Self {
             incarnation: record.incarnation,
             restart: record.restart,
-            work: format!("{:016x}", hash64(&[canonical_json(&fixed_part(&entry.spec)).as_bytes()])),
+            work: format!("{:016x}", hash64(&[canonical_json(&static_fields(&entry.spec)).as_bytes()])),
         })
     }
 }
@@ -120,8 +120,7 @@ pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: D
 
 /// Merges two lists of moves and keeps the most recent, newest first.
 pub(crate) fn merge_moves(a: &[Move], b: &[Move]) -> Vec<Move> {
-    let text = |made: &Move| canonical_json(&serde_json::to_value(made).expect("a move holds only JSON values"));
-    let mut all: Vec<(String, &Move)> = a.iter().chain(b).map(|made| (text(made), made)).collect();
+    let mut all: Vec<(String, &Move)> = a.iter().chain(b).map(|made| (canonical_json(made), made)).collect();
     all.sort_by(|(x_text, x), (y_text, y)| (y.at_ms, y_text).cmp(&(x.at_ms, x_text)));
     all.dedup_by(|(x, _), (y, _)| x == y);
     all.into_iter().take(MOVES_MAX).map(|(_, made)| made.clone()).collect()

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::choice::choice;
 use crate::core::format::spec::RecordSpec;
 use crate::core::job::spec::DatabaseSpec;
 
@@ -77,19 +78,21 @@ pub enum SaslMechanism {
     ScramSha512,
 }
 
-/// `large_transactions` of a job file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LargeTransactionPolicy {
-    /// The transaction is committed in parts, each exactly once.
-    Split,
-    /// The transaction is committed as one Kafka transaction. The job fails if that exceeds the transaction timeout.
-    Whole,
+choice! {
+    /// `large_transactions` of a job file.
+    LargeTransactionPolicy {
+        /// The transaction is committed in parts, each exactly once.
+        #[default]
+        Split = "split",
+        /// The transaction is committed as one Kafka transaction. The job fails if that exceeds the transaction timeout.
+        Whole = "whole",
+    }
 }
 
 /// `compression` of a Kafka sink.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "lowercase")]
 pub enum RecordCompression {
     None,
     /// LZ4 frames.

@@ -79,7 +79,7 @@ pub(crate) fn with_persistent_fields(mut record: JobRecord, earlier: &JobRecord)
 
 /// Returns the SHA-256 of the record's canonical JSON, including unknown fields. Equal records have equal hashes.
 pub fn hash(record: &JobRecord) -> String {
-    hex256(canonical(record).as_bytes())
+    hex256(canonical_json(record).as_bytes())
 }
 
 /// Returns the hash of a whole job table, computed from (name, record hash) pairs in any order.
@@ -270,12 +270,12 @@ fn covers(seen: &BTreeMap<String, u64>, dot: &Dot) -> bool {
 /// Breaks a tie deterministically. Two entries with the same dot differ only if an actor misbehaved, and all peers must still
 /// choose the same entry.
 fn larger<'a, T: Serialize>(a: &'a T, b: &'a T) -> &'a T {
-    if canonical(a) >= canonical(b) { a } else { b }
+    if canonical_json(a) >= canonical_json(b) { a } else { b }
 }
 
 /// Merges two histories and keeps the most recent events, newest first.
 pub(crate) fn merge_history(a: &[HistoryEntry], b: &[HistoryEntry]) -> Vec<HistoryEntry> {
-    let mut all: Vec<(String, &HistoryEntry)> = a.iter().chain(b).map(|entry| (canonical(entry), entry)).collect();
+    let mut all: Vec<(String, &HistoryEntry)> = a.iter().chain(b).map(|entry| (canonical_json(entry), entry)).collect();
     all.sort_by(|(x_text, x), (y_text, y)| (y.version, &y.at, &y.dot, y_text).cmp(&(x.version, &x.at, &x.dot, x_text)));
     all.dedup_by(|(x, _), (y, _)| x == y);
     all.into_iter().take(HISTORY_MAX).map(|(_, entry)| entry.clone()).collect()
@@ -283,7 +283,7 @@ pub(crate) fn merge_history(a: &[HistoryEntry], b: &[HistoryEntry]) -> Vec<Histo
 
 /// Merges two lists of replaced specs and returns the most recent entries, sorted newest first.
 pub(crate) fn merge_past(a: &[PastSpec], b: &[PastSpec]) -> Vec<PastSpec> {
-    let mut all: Vec<(String, &PastSpec)> = a.iter().chain(b).map(|past| (canonical(past), past)).collect();
+    let mut all: Vec<(String, &PastSpec)> = a.iter().chain(b).map(|past| (canonical_json(past), past)).collect();
     all.sort_by(|(x_text, x), (y_text, y)| (y.version, &y.at, &y.dot, y_text).cmp(&(x.version, &x.at, &x.dot, x_text)));
     all.dedup_by(|(x, _), (y, _)| x == y);
     all.into_iter().take(PAST_MAX).map(|(_, past)| past.clone()).collect()
@@ -304,7 +304,7 @@ pub fn claim_order(a: &Claim, b: &Claim) -> Ordering {
     key(a)
         .cmp(&key(b))
         .then_with(|| a.owner.cmp(&b.owner))
-        .then_with(|| canonical(a).cmp(&canonical(b)))
+        .then_with(|| canonical_json(a).cmp(&canonical_json(b)))
 }
 
 /// Merges unknown fields. If both records have a field, the value with the greater JSON text wins.
@@ -319,10 +319,6 @@ pub(crate) fn merge_extra(a: &Extra, b: &Extra) -> Extra {
         }
     }
     joined
-}
-
-fn canonical<T: Serialize>(value: &T) -> String {
-    canonical_json(&serde_json::to_value(value).expect("records hold only JSON values and text keys"))
 }
 
 #[cfg(test)]

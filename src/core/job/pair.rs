@@ -79,7 +79,7 @@ pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
 
 /// Returns the fault for purging a job while its reverse job runs. `reverse` relies on this job's progress to detect conflicts,
 /// so after the purge it would treat every change on its target as concurrent.
-pub(crate) fn still_needed(job: &JobName, reverse: &JobName) -> Fault {
+pub(crate) fn needed_by_reverse_error(job: &JobName, reverse: &JobName) -> Fault {
     let fix = format!("run `peer stop {reverse}` first; then purge that job too, or remove its `reverse_job`");
     Fault::new(
         ErrorCode::ConflictPolicyMismatch,

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -51,25 +50,17 @@ pub struct DotError {
     pub found: String,
 }
 
-impl FromStr for Dot {
-    type Err = DotError;
+impl TryFrom<String> for Dot {
+    type Error = DotError;
 
-    fn from_str(text: &str) -> Result<Self, DotError> {
-        let error = || DotError { found: text.to_owned() };
+    fn try_from(text: String) -> Result<Self, DotError> {
+        let error = || DotError { found: text.clone() };
         let (actor, counter) = text.rsplit_once(':').ok_or_else(error)?;
         let counter = counter.parse().map_err(|_| error())?;
         Ok(Self {
             actor: actor.to_owned(),
             counter,
         })
-    }
-}
-
-impl TryFrom<String> for Dot {
-    type Error = DotError;
-
-    fn try_from(text: String) -> Result<Self, DotError> {
-        text.parse()
     }
 }
 
@@ -104,8 +95,9 @@ pub struct PastSpec {
 }
 
 /// Why a job is held, in descending order of precedence.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::AsRefStr, strum::EnumString)]
 #[serde(from = "String", into = "String")]
+#[strum(serialize_all = "lowercase")]
 pub enum HoldKind {
     Stop,
     /// A fatal error; lifted by `restart`.
@@ -114,21 +106,16 @@ pub enum HoldKind {
     Done,
     Pause,
     /// Concurrent edits that differ in what they replicate.
+    #[strum(serialize = "arb")]
     Arbitration,
     /// A kind written by a newer version. It also keeps the job from running.
+    #[strum(default, transparent)]
     Other(String),
 }
 
 impl HoldKind {
     pub fn as_str(&self) -> &str {
-        match self {
-            Self::Stop => "stop",
-            Self::Failed => "failed",
-            Self::Done => "done",
-            Self::Pause => "pause",
-            Self::Arbitration => "arb",
-            Self::Other(word) => word,
-        }
+        self.as_ref()
     }
 
     /// Whether this is a kind that operators set and `resume` lifts.
@@ -139,14 +126,7 @@ impl HoldKind {
 
 impl From<String> for HoldKind {
     fn from(word: String) -> Self {
-        match word.as_str() {
-            "stop" => Self::Stop,
-            "failed" => Self::Failed,
-            "done" => Self::Done,
-            "pause" => Self::Pause,
-            "arb" => Self::Arbitration,
-            _ => Self::Other(word),
-        }
+        Self::from(word.as_str())
     }
 }
 
@@ -410,40 +390,10 @@ impl JobRecord {
 }
 
 /// Returns JSON with sorted keys and no spaces: equal values give equal text in every build.
-pub fn canonical_json(value: &Value) -> String {
-    let mut text = String::new();
-    write_canonical(value, &mut text);
-    text
-}
-
-fn write_canonical(value: &Value, text: &mut String) {
-    match value {
-        Value::Object(map) => {
-            let mut keys: Vec<&String> = map.keys().collect();
-            keys.sort();
-            text.push('{');
-            for (at, key) in keys.into_iter().enumerate() {
-                if at > 0 {
-                    text.push(',');
-                }
-                text.push_str(&Value::String(key.clone()).to_string());
-                text.push(':');
-                write_canonical(&map[key], text);
-            }
-            text.push('}');
-        }
-        Value::Array(items) => {
-            text.push('[');
-            for (at, item) in items.iter().enumerate() {
-                if at > 0 {
-                    text.push(',');
-                }
-                write_canonical(item, text);
-            }
-            text.push(']');
-        }
-        scalar => text.push_str(&scalar.to_string()),
-    }
+pub fn canonical_json(value: &impl Serialize) -> String {
+    let mut value = serde_json::to_value(value).expect("records hold only JSON values and text keys");
+    value.sort_all_objects();
+    value.to_string()
 }
 
 #[cfg(test)]
@@ -487,7 +437,7 @@ mod tests {
             actor: "n:1".into(),
             counter: 7,
         };
-        assert_eq!(dot.to_string().parse(), Ok(dot));
-        assert!("x".parse::<Dot>().is_err());
+        assert_eq!(Dot::try_from(dot.to_string()), Ok(dot));
+        assert!(Dot::try_from("x".to_owned()).is_err());
     }
 }

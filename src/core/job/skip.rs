@@ -35,16 +35,13 @@ pub type Skips = BTreeMap<String, Skip>;
 
 /// Merges two sets of skip requests and keeps the newest.
 pub fn merge(a: &Skips, b: &Skips) -> Skips {
-    let text = |skip: &Skip| canonical_json(&serde_json::to_value(skip).expect("an order holds only JSON values"));
     let mut all: Vec<(String, Skip)> = a.iter().chain(b).map(|(gtid, skip)| (gtid.clone(), skip.clone())).collect();
-    all.sort_by(|(x_gtid, x), (y_gtid, y)| (&y.at, y_gtid).cmp(&(&x.at, x_gtid)).then_with(|| text(y).cmp(&text(x))));
-    let mut joined = Skips::new();
-    for (gtid, skip) in all {
-        if joined.len() < SKIPS_MAX {
-            joined.entry(gtid).or_insert(skip);
-        }
-    }
-    joined
+    all.sort_by(|(x_gtid, x), (y_gtid, y)| {
+        (&y.at, y_gtid)
+            .cmp(&(&x.at, x_gtid))
+            .then_with(|| canonical_json(y).cmp(&canonical_json(x)))
+    });
+    all.into_iter().unique_by(|(gtid, _)| gtid.clone()).take(SKIPS_MAX).collect()
 }
 
 /// Returns the skipped transactions as a GTID set, ignoring keys that cannot be parsed.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
+use crate::core::choice::choice;
 use crate::core::ddl::policy::DdlPolicy;
 use crate::core::default_value::is_default;
 use crate::core::error_code::ErrorCode;
@@ -204,18 +205,18 @@ impl Default for CopySpec {
     }
 }
 
-/// `existing_table` of a job file: how to handle a target table that already has rows when its copy starts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ExistingTable {
-    /// The table must be empty, or the job fails.
-    #[default]
-    Empty,
-    Truncate,
-    /// The table is dropped and recreated with the source's definition.
-    Drop,
-    /// Existing rows are kept, unless a source row has the same key.
-    Merge,
+choice! {
+    /// `existing_table` of a job file: how to handle a target table that already has rows when its copy starts.
+    ExistingTable {
+        /// The table must be empty, or the job fails.
+        #[default]
+        Empty = "empty",
+        Truncate = "truncate",
+        /// The table is dropped and recreated with the source's definition.
+        Drop = "drop",
+        /// Existing rows are kept, unless a source row has the same key.
+        Merge = "merge",
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -527,14 +528,15 @@ impl LinkSpec {
     pub(crate) const BATCH_BYTES: u64 = 256 << 10;
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Compression {
-    /// Compresses as an LZ4 block, if that saves at least one eighth of the size.
-    Lz4,
-    /// Compresses as a Zstandard frame, if that saves at least one eighth of the size.
-    Zstd,
-    None,
+choice! {
+    Compression {
+        /// Compresses as an LZ4 block, if that saves at least one eighth of the size.
+        #[default]
+        Lz4 = "lz4",
+        /// Compresses as a Zstandard frame, if that saves at least one eighth of the size.
+        Zstd = "zstd",
+        None = "none",
+    }
 }
 
 /// `[apply]` of a job file.
@@ -597,6 +599,13 @@ mod tests {
         r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"text":""},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[]}"#,
         r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true,"constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]}}"#,
     ];
+
+    #[test]
+    fn stored_sink_is_read_in_any_key_order() {
+        let reordered = r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]},"on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true}"#;
+        let parse = |text| serde_json::from_str::<SinkTaskSpec>(text).expect("a valid sink");
+        assert_eq!(parse(reordered), parse(STORED[1]));
+    }
 
     #[test]
     fn stored_sink_round_trips_exactly() {

@@ -61,13 +61,9 @@ fn structured_key(path: &str) -> Option<String> {
         .into_iter()
         .find(|side| path.starts_with(side))
         .unwrap_or_default();
-    let is_below = |stored: &str| {
-        path[side.len()..]
-            .strip_prefix(stored)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    };
+
     KEYS.iter()
-        .find(|(stored, _)| is_below(stored))
+        .find(|(stored, _)| is_below(&path[side.len()..], stored))
         .map(|(_, key)| format!("{side}{key}"))
 }
 
@@ -103,6 +99,20 @@ pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
     found
 }
 
+pub(super) fn is_below(path: &str, above: &str) -> bool {
+    path.strip_prefix(above)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Returns the dotted path of the field `key` of the section at `path`.
+pub(super) fn field_path(path: &str, key: &str) -> String {
+    if path.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
+}
+
 fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference>) {
     if old == new {
         return;
@@ -126,17 +136,7 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
         // A section that contains only defaults is not stored, so treat null as an empty section.
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if !keys.is_empty() => {
             for key in keys {
-                let path = if path.is_empty() {
-                    key.clone()
-                } else {
-                    format!("{path}.{key}")
-                };
-                compare(
-                    &path,
-                    old.get(key).unwrap_or(&Value::Null),
-                    new.get(key).unwrap_or(&Value::Null),
-                    found,
-                );
+                compare(&field_path(path, key), &old[key], &new[key], found);
             }
         }
         _ => tell(format!(

@@ -121,7 +121,7 @@ impl JobStages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::job::status::SenderWaits;
+    use crate::core::job::status::SenderWaitTimes;
 
     /// `positions` holds the last transaction of the source, reader, receiver and target. `waits` holds the percentages of time
     /// spent waiting for the rate limit, link, credit and target.
@@ -131,7 +131,7 @@ mod tests {
             total_ms: 0,
             percent: Some(percent),
         });
-        let waits = SenderWaits {
+        let waits = SenderWaitTimes {
             queue_bytes: 0,
             credit,
             rate,

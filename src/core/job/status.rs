@@ -132,7 +132,7 @@ pub struct SinkStatus {
     pub commits: Option<RecentCommits>,
     /// Why the copy is waiting; `None` if it is not waiting or no copy is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copy_held: Option<CopyHeld>,
+    pub copy_held: Option<CopySuspension>,
     /// `JobScope::digest` of the scope that was used to create and copy the target's tables; empty if unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub scope: String,
@@ -201,7 +201,7 @@ pub struct LockHolder {
 
 /// The copy is suspended until the lag of the change stream decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyHeld {
+pub struct CopySuspension {
     /// The current lag.
     pub lag_ms: u64,
     /// The maximum lag at which the copy continues.
@@ -248,12 +248,12 @@ pub struct SourceStatus {
     pub read: String,
     pub position: BinlogPosition,
     /// The position that the sink has reported as committed on the target.
-    pub durable: Durable,
+    pub durable: DurablePosition,
     pub sent: SentTotals,
-    pub waits: SenderWaits,
+    pub waits: SenderWaitTimes,
     /// Progress in reading the table definitions; `None` unless the source task is currently reading them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tables_read: Option<TablesRead>,
+    pub tables_read: Option<DefinitionProgress>,
     /// `host:port` of the source server; `None` until the task has chosen one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
@@ -261,7 +261,7 @@ pub struct SourceStatus {
 
 /// The source task's progress in reading table definitions, which must finish before the first row is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TablesRead {
+pub struct DefinitionProgress {
     pub read: u64,
     /// Total number of tables.
     pub tables: u64,
@@ -271,7 +271,7 @@ impl SourceStatus {
     /// Describes the source task's current activity, for display.
     pub fn text(&self) -> String {
         match (self.phase, self.tables_read) {
-            (_, Some(TablesRead { read, tables })) => format!("{read} of {tables} tables read"),
+            (_, Some(DefinitionProgress { read, tables })) => format!("{read} of {tables} tables read"),
             (SourcePhase::Starting, None) => "inspecting the source".to_owned(),
             (SourcePhase::Copying, None) => "reading rows and the binary log".to_owned(),
             (SourcePhase::Streaming, None) => "reading the binary log".to_owned(),
@@ -291,7 +291,7 @@ pub struct SentTotals {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SenderWaits {
+pub struct SenderWaitTimes {
     /// Bytes that are ready to be sent, before compression.
     pub queue_bytes: u64,
     /// Time spent waiting for flow control credit from the sink.
@@ -303,7 +303,7 @@ pub struct SenderWaits {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Durable {
+pub struct DurablePosition {
     /// Executed GTIDs, canonical text.
     pub executed: String,
     /// Number of the last committed group.
@@ -330,11 +330,11 @@ pub struct ErrorReport {
     pub faults: Vec<Fault>,
     /// How often the error has occurred; `None` if only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub repeated: Option<Repeated>,
+    pub repeated: Option<ErrorRepetition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repeated {
+pub struct ErrorRepetition {
     pub times: u64,
     pub since: String,
 }
@@ -381,7 +381,7 @@ impl ErrorReport {
             .position(|known| known.code == self.code && known.text == self.text)
         {
             let known = errors.remove(at);
-            self.repeated = Some(Repeated {
+            self.repeated = Some(ErrorRepetition {
                 times: known.times() + self.times(),
                 since: known.since().min(self.since()).to_owned(),
             });

@@ -73,7 +73,7 @@ impl Timeline {
     }
 
     /// Returns for how long the job has been clearly behind; `None` if it is not.
-    pub fn behind_for(&self, now: Duration) -> Option<Duration> {
+    pub fn lagging_duration(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.behind_since?))
     }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn one_sample_per_step_with_gaps_unknown() {
+    fn missing_samples_are_reported_as_unknown() {
         let mut timeline = timeline([0]);
         timeline.record(STEP * 3, lag(7));
         timeline.record(STEP * 3, lag(8));

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::core::format::spec::RecordSpec;
 use crate::core::job::spec::SourceSpec;
-use crate::core::job::spec_diff::{FieldDifference, field_differences};
+use crate::core::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 use crate::core::printable::shortened;
 
 /// Spec paths, including their subfields, that the target's progress depends on. Changing one requires a new copy.
@@ -199,7 +199,7 @@ fn have_common_server(old: &Value, new: &Value) -> bool {
 }
 
 /// Returns the spec without its live fields. Two specs with equal results differ only in settings that can change at run time.
-pub(crate) fn fixed_part(spec: &Value) -> Value {
+pub(crate) fn static_fields(spec: &Value) -> Value {
     without("", spec, &is_live)
 }
 
@@ -210,13 +210,7 @@ pub(crate) fn restart_fields(spec: &Value) -> Value {
 
 fn without(path: &str, value: &Value, is_omitted: &impl Fn(&str) -> bool) -> Value {
     let Value::Object(fields) = value else { return value.clone() };
-    let below = |key: &String| {
-        if path.is_empty() {
-            key.clone()
-        } else {
-            format!("{path}.{key}")
-        }
-    };
+    let below = |key: &String| field_path(path, key);
     let kept = fields.iter().filter(|(key, _)| !is_omitted(&below(key)));
     Value::Object(
         kept.map(|(key, value)| (key.clone(), without(&below(key), value, is_omitted)))
@@ -264,11 +258,6 @@ fn is_live(path: &str) -> bool {
 
 fn affects_scope(path: &str) -> bool {
     SCOPE.into_iter().any(|above| is_below(path, above))
-}
-
-fn is_below(path: &str, above: &str) -> bool {
-    path.strip_prefix(above)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// Returns the impact of changing one field. Fields that define what is replicated affect the target's progress; all others
@@ -408,7 +397,7 @@ mod tests {
             let path = pointer[1..].replace('/', ".");
             let differs_in = |part: fn(&Value) -> Value| part(&job()) != part(&with(pointer, value.clone()));
             assert_eq!(
-                differs_in(fixed_part),
+                differs_in(static_fields),
                 running != Live,
                 "{path}: another task, unless it is live"
             );
@@ -469,11 +458,11 @@ mod tests {
         new["sink"]["preferences"] = json!({"affinities": [1]});
         let found = differences(&job(), &new, UpdateBase::Running);
         assert!(found.iter().all(|found| found.impact == Impact::Live), "{found:?}");
-        assert_eq!(fixed_part(&job()), fixed_part(&new));
+        assert_eq!(static_fields(&job()), static_fields(&new));
         new["restarts"] = json!(1);
         assert_ne!(
-            fixed_part(&job()),
-            fixed_part(&new),
+            static_fields(&job()),
+            static_fields(&new),
             "a name that only begins alike is another field"
         );
     }

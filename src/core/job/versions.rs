@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use serde_json::Value;
 
 use crate::core::job::merge::effective_spec;
@@ -68,18 +69,12 @@ fn retained_specs(record: &JobRecord) -> impl Iterator<Item = RetainedSpec<'_>> 
 }
 
 pub fn spec_of(record: &JobRecord, version: u64) -> Result<&Value, VersionError> {
-    let mut found: Vec<&Value> = Vec::new();
-    for candidate in retained_specs(record).filter(|candidate| candidate.version == version) {
-        if !found.contains(&candidate.spec) {
-            found.push(candidate.spec);
-        }
-    }
+    let candidates = retained_specs(record).filter(|candidate| candidate.version == version);
+    let found: Vec<&Value> = candidates.map(|candidate| candidate.spec).unique().collect();
     match found.as_slice() {
         [spec] => Ok(spec),
         [] => {
-            let mut kept: Vec<u64> = retained_specs(record).map(|kept| kept.version).collect();
-            kept.sort_unstable();
-            kept.dedup();
+            let kept = retained_specs(record).map(|kept| kept.version).sorted().dedup().collect();
             Err(VersionError::NotKept { wanted: version, kept })
         }
         several => Err(VersionError::Ambiguous {

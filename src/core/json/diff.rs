@@ -43,7 +43,7 @@ pub fn read(mut bytes: &[u8]) -> Result<Vec<JsonDiff<'_>>, ValueError> {
 }
 
 fn next<'a>(bytes: &mut &'a [u8]) -> Option<JsonDiff<'a>> {
-    let operation = match take(bytes, 1)?[0] {
+    let operation = match bytes.split_off(..1)?[0] {
         0 => JsonOperation::Replace,
         1 => JsonOperation::Insert,
         2 => JsonOperation::Remove,
@@ -60,24 +60,19 @@ fn next<'a>(bytes: &mut &'a [u8]) -> Option<JsonDiff<'a>> {
 
 /// Consumes a byte string with a length-encoded size prefix.
 fn length_prefixed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let width = match take(bytes, 1)?[0] {
+    let width = match bytes.split_off(..1)?[0] {
         0xfb | 0xff => return None,
         0xfc => 2,
         0xfd => 3,
         0xfe => 8,
-        small => return take(bytes, usize::from(small)),
+        small => return bytes.split_off(..usize::from(small)),
     };
-    let length = take(bytes, width)?
+    let length = bytes
+        .split_off(..width)?
         .iter()
         .rev()
         .fold(0, |length: u64, byte| length << 8 | u64::from(*byte));
-    take(bytes, usize::try_from(length).ok()?)
-}
-
-fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, rest) = bytes.split_at_checked(length)?;
-    *bytes = rest;
-    Some(taken)
+    bytes.split_off(..usize::try_from(length).ok()?)
 }
 
 #[cfg(test)]

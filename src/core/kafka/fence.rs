@@ -122,7 +122,7 @@ impl FenceRecord {
         self.epoch
     }
 
-    pub(crate) fn deaths(&self) -> u32 {
+    pub(crate) fn crash_count(&self) -> u32 {
         self.deaths
     }
 

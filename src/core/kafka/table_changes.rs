@@ -7,7 +7,7 @@ use crate::core::ddl::online_change::mismatch_reason;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
-use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, key_differs};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::reshape;
@@ -96,7 +96,7 @@ fn apply(
         }
         (DdlStep::Replace { table, by: Some(by) }, _) => {
             copied.extend(outcome.table(table).map(|_| table.clone()));
-            outcome.replace(by, OldRows::None);
+            outcome.replace(by, ExistingRowsAction::None);
         }
         (DdlStep::Drop { table }, _) => outcome.remove(table),
         (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
@@ -141,11 +141,11 @@ pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) ->
 
 /// Returns how a new copy treats the table's previously published rows. `Published` is used only for a table with a key.
 /// Without a key, consumers could not recognize a copied row as a duplicate of an insert that they have just received.
-fn old_rows(known: Option<&TableSchema>) -> OldRows {
+fn old_rows(known: Option<&TableSchema>) -> ExistingRowsAction {
     if known.is_some_and(|known| known.key.is_some()) {
-        OldRows::Published
+        ExistingRowsAction::Published
     } else {
-        OldRows::None
+        ExistingRowsAction::None
     }
 }
 

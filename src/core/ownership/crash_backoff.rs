@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delay_starts_at_second_crash_and_triples() {
+    fn backoff_starts_at_second_crash_and_triples() {
         let seconds = |deaths| delay_after(deaths).map(|time| time.as_secs());
         let holds = [0, 1, 2, 3, 4, 5, 6, 7, 8].map(|deaths| seconds(deaths).unwrap_or_default());
         assert_eq!(holds, [0, 0, 10, 30, 90, 270, 810, 2430, 3600]);

@@ -344,15 +344,15 @@ impl Nomination {
                     since: now,
                     jitter: Duration::from_millis(random % jitter_ms),
                 };
-                self.when_due(now, effects);
+                self.run_due_timers(now, effects);
             }
-            NominationPhase::Waiting { .. } => self.when_due(now, effects),
+            NominationPhase::Waiting { .. } => self.run_due_timers(now, effects),
             NominationPhase::Pinging { until } if now >= until && self.hold.is_none() => self.start(now, effects),
             NominationPhase::Pinging { .. } => {}
         }
     }
 
-    fn when_due(&mut self, now: Duration, effects: &mut Vec<NominationEffect>) {
+    fn run_due_timers(&mut self, now: Duration, effects: &mut Vec<NominationEffect>) {
         let NominationPhase::Waiting { since, jitter } = self.phase else {
             return;
         };

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn avoidance_grows_to_limit_and_resets_when_healthy() {
+    fn avoidance_period_grows_and_resets_after_recovery() {
         let policy = RestartPolicy::default();
         let mut attempts = Attempts::default();
         let mut sixth = |now| (0..6).map(|_| attempts.record_failure(&policy, s(now), 0)).last();

@@ -76,7 +76,7 @@ pub(crate) fn check(name: &str) -> Result<(), &'static str> {
 }
 
 /// Extracts the address from `${attr.reach.<host:port>}`; returns `None` for any other text.
-pub(crate) fn reach_of(side: &str) -> Option<&str> {
+pub(crate) fn reach_address(side: &str) -> Option<&str> {
     side.strip_prefix("${attr.reach.")?.strip_suffix('}')
 }
 

@@ -145,7 +145,7 @@ pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
     let left = side_of(&constraint.attribute).map_err(refuse)?;
     let right = side_of(&constraint.value).map_err(refuse)?;
     check_value(operator, &constraint.value).map_err(refuse)?;
-    let test = test_of(operator, &right).map_err(refuse)?;
+    let test = compile_test(operator, &right).map_err(refuse)?;
     let text = show(constraint);
     Ok(Rule { text, left, right, test })
 }
@@ -187,7 +187,7 @@ fn check_value(operator: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
-fn test_of(operator: &str, right: &Side) -> Result<Test, Refusal> {
+fn compile_test(operator: &str, right: &Side) -> Result<Test, Refusal> {
     Ok(match operator {
         "=" | "==" | "is" => Test::Equal,
         "!=" | "not" => Test::Differ,
@@ -294,7 +294,7 @@ impl Rule {
     }
 
     /// Returns the value of the left operand for a peer with these attributes.
-    pub(crate) fn left_of<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
+    pub(crate) fn left_operand<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
         self.left.resolve(attributes)
     }
 

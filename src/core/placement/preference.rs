@@ -142,7 +142,7 @@ impl SpreadCounts {
     /// Returns a peer's bucket, which is its value of the spread attribute. If the spread lists target percentages, all unlisted
     /// values share one bucket, the empty string.
     fn value_of(&self, attributes: &Attributes) -> Option<String> {
-        let value = self.value.as_ref()?.left_of(attributes)?;
+        let value = self.value.as_ref()?.left_operand(attributes)?;
         let targets = &self.spread.targets;
         let is_rest = !targets.is_empty() && targets.iter().all(|target| target.value != value);
         Some(if is_rest { String::new() } else { value.to_owned() })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::core::backoff::Backoff;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec, address};
-use crate::core::placement::attribute_name::reach_of;
+use crate::core::placement::attribute_name::reach_address;
 
 /// How long a database counts as reachable after a successful probe. A shorter time is more accurate, but lets a brief outage
 /// stop tasks.
@@ -72,7 +72,7 @@ pub(crate) fn referenced_addresses(spec: &JobSpec) -> BTreeSet<&str> {
     tests
         .flat_map(|test| [test.attribute.as_str(), test.value.as_str()])
         .chain(spreads.map(|spread| spread.attribute.as_str()))
-        .filter_map(reach_of)
+        .filter_map(reach_address)
         .collect()
 }
 
@@ -118,11 +118,11 @@ struct Entry {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReachTable {
+pub(crate) struct ReachabilityTable {
     entries: BTreeMap<String, Entry>,
 }
 
-impl ReachTable {
+impl ReachabilityTable {
     /// Abandons the probes in progress, whose results will never arrive.
     pub(crate) fn cancel_probes(&mut self) {
         self.entries.values_mut().for_each(|entry| entry.is_busy = false);
@@ -206,8 +206,8 @@ mod tests {
         database
     }
 
-    fn table_for_hosts(hosts: &[&str]) -> ReachTable {
-        let mut reach = ReachTable::default();
+    fn reachability_table(hosts: &[&str]) -> ReachabilityTable {
+        let mut reach = ReachabilityTable::default();
         reach.set_targets(
             hosts
                 .iter()
@@ -216,13 +216,13 @@ mod tests {
         reach
     }
 
-    fn published_at(reach: &ReachTable, now: Duration) -> Vec<String> {
+    fn published_at(reach: &ReachabilityTable, now: Duration) -> Vec<String> {
         reach.reachable(now).into_iter().collect()
     }
 
     #[test]
     fn successful_probe_counts_until_it_expires() {
-        let mut reach = table_for_hosts(&["a"]);
+        let mut reach = reachability_table(&["a"]);
         assert_eq!(reach.next(SECOND).map(|(address, _)| address), Some("a:3306".into()));
         assert_eq!(reach.next(SECOND), None, "it is being tried");
         assert!(published_at(&reach, SECOND).is_empty());
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn failed_probes_back_off_to_thirty_seconds() {
-        let mut reach = table_for_hosts(&["a"]);
+        let mut reach = reachability_table(&["a"]);
         let mut tries = Vec::new();
         for second in 0..150 {
             if reach.next(SECOND * second).is_some() {
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn probes_and_results_are_bounded() {
         let hosts: Vec<String> = (0..100).map(|n| format!("h{n:03}")).collect();
-        let mut reach = table_for_hosts(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut reach = reachability_table(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
         let busy: Vec<String> = std::iter::from_fn(|| reach.next(SECOND).map(|(address, _)| address)).collect();
         assert_eq!(busy.len(), ATTEMPTS_MAX);
         for _ in 0..100 {
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn unused_database_is_dropped() {
-        let mut reach = table_for_hosts(&["a"]);
+        let mut reach = reachability_table(&["a"]);
         reach.assume_reachable("a:3306", SECOND);
         reach.assume_reachable("b:3306", SECOND);
         assert_eq!(published_at(&reach, SECOND), ["a:3306"]);
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn probes_rotate_through_accounts() {
-        let mut reach = ReachTable::default();
+        let mut reach = ReachabilityTable::default();
         reach.set_targets(["u", "v", "u"].map(|user| ("a:3306".to_owned(), ServerLogin::Mysql(database("a", user)))));
         let mut users = Vec::new();
         for second in [0, 10, 30] {

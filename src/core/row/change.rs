@@ -68,29 +68,29 @@ impl Change {
 
     /// Returns the change's images, whole or partial, with the before image first.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
-        let (first, second) = self.first_and_second();
+        let (first, second) = self.row_images();
         std::iter::once(first).chain(second)
     }
 
     /// Returns the before and after images of the change, which may be partial.
     pub fn images(&self) -> (Option<&Row>, Option<&Row>) {
-        match (self.plain(), self.first_and_second()) {
+        match (self.plain(), self.row_images()) {
             (Self::Insert { .. }, (after, _)) => (None, Some(after)),
             (_, (before, after)) => (Some(before), after),
         }
     }
 
-    fn first_and_second(&self) -> (&Row, Option<&Row>) {
+    fn row_images(&self) -> (&Row, Option<&Row>) {
         match self {
             Self::Insert { after: row, .. } | Self::Delete { before: row, .. } => (row, None),
             Self::Update { before, after, .. } => (before, Some(after)),
             Self::Partial { before, after, .. } => (&before.row, after.as_ref().map(|after| &after.row)),
-            Self::Cascade(change) => change.first_and_second(),
+            Self::Cascade(change) => change.row_images(),
         }
     }
 
     pub fn memory_bytes(&self) -> u64 {
-        let (first, second) = self.first_and_second();
+        let (first, second) = self.row_images();
         first.memory_bytes() + second.map_or(0, Row::memory_bytes)
     }
 

@@ -191,9 +191,7 @@ impl Walker {
     }
 
     fn container(&mut self, container: Container<'_>, depth: usize) -> Result<(), ValueError> {
-        let Some(depth) = depth.checked_sub(1) else {
-            return Err(corrupt("JSON nested at most 100 levels deep"));
-        };
+        let depth = depth.checked_sub(1).ok_or(corrupt("JSON nested at most 100 levels deep"))?;
         self.text.push(if container.is_object { '{' } else { '[' });
         for at in 0..container.count {
             if at > 0 {

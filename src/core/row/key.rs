@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 
 use crate::core::row::change::{Key, Row};
 use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::value::{little_endian, signed_little_endian};
 use crate::core::table::schema::{ColumnKind, TableSchema};
 
 /// Whether a table's keys can be ordered locally or only by the server.
@@ -86,25 +87,12 @@ pub fn compare(table: &TableSchema, left: &Key, right: &Key) -> Ordering {
 /// Compares two values. `is_locally_ordered` must be true for their kind.
 pub(crate) fn compare_values(kind: &ColumnKind, left: &[u8], right: &[u8]) -> Ordering {
     match kind {
-        ColumnKind::Int { unsigned: false, .. } => signed(left).cmp(&signed(right)),
-        ColumnKind::Int { .. } | ColumnKind::Date => unsigned(left).cmp(&unsigned(right)),
+        ColumnKind::Int { unsigned: false, .. } => signed_little_endian(left).cmp(&signed_little_endian(right)),
+        ColumnKind::Int { .. } | ColumnKind::Date => little_endian(left).cmp(&little_endian(right)),
         // MySQL stores these types big-endian with an offset or a flipped sign bit, so that they compare as bytes. Removing the
         // trailing zero bytes of BINARY does not change its order.
         _ => left.cmp(right),
     }
-}
-
-fn unsigned(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .rev()
-        .take(8)
-        .fold(0, |value, byte| value << 8 | u64::from(*byte))
-}
-
-fn signed(bytes: &[u8]) -> i64 {
-    let unused_bits = 64 - 8 * bytes.len().clamp(1, 8);
-    (unsigned(bytes) << unused_bits).cast_signed() >> unused_bits
 }
 
 #[cfg(test)]

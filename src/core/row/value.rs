@@ -167,7 +167,7 @@ fn array<const N: usize>(raw: &[u8]) -> Result<[u8; N], ValueError> {
     raw.try_into().map_err(|_| ValueError::length(N, raw.len()))
 }
 
-fn little_endian(raw: &[u8]) -> u64 {
+pub(super) fn little_endian(raw: &[u8]) -> u64 {
     raw.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
@@ -175,7 +175,7 @@ fn big_endian(raw: &[u8]) -> u64 {
     raw.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-fn signed_little_endian(raw: &[u8]) -> i64 {
+pub(super) fn signed_little_endian(raw: &[u8]) -> i64 {
     let unused_bits = 64 - 8 * raw.len().clamp(1, 8);
     (little_endian(raw) << unused_bits).cast_signed() >> unused_bits
 }

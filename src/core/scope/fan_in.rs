@@ -5,8 +5,9 @@
 //! starts) and `mysql::sink::tables::shared` (when it starts). Keys are known not to collide in only one case: the two `where`
 //! filters restrict the same key column to disjoint numeric ranges.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::error_code::ErrorCode;
@@ -125,23 +126,13 @@ pub(crate) fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[Strin
 /// list, and must be part of the key. Names are compared case-sensitively, because only the target knows whether it folds
 /// case; preflight and the sink check that.
 pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
-    let mut together: HashMap<String, Vec<usize>> = HashMap::new();
-    for (at, table) in chosen.iter().enumerate() {
-        together.entry(table.to.to_string()).or_default().push(at);
-    }
+    let together = (0..chosen.len()).into_group_map_by(|at| chosen[*at].to.to_string());
     let ranges: Vec<_> = chosen.iter().map(|table| RowSubset::from_selected(table).ranges()).collect();
     let mut faults = Vec::new();
-    let mut pairs: Vec<(usize, usize)> = together
+    let pairs = together
         .values()
-        .flat_map(|group| {
-            group
-                .iter()
-                .enumerate()
-                .flat_map(|(n, one)| group[..n].iter().map(|other| (*other, *one)))
-        })
-        .collect();
-    pairs.sort_unstable();
-    for (first, second) in pairs {
+        .flat_map(|group| group.iter().copied().tuple_combinations::<(_, _)>());
+    for (first, second) in pairs.sorted() {
         let one = &chosen[first];
         let other = &chosen[second];
         let is_wanted = |table: &SelectedTable| table.rule.as_ref().is_some_and(|rule| rule.merge);

@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn no_rules_selects_all_but_excluded() {
+    fn default_selection_includes_all_but_excluded_tables() {
         let all = chosen(vec![], &["shop /_tmp_.*/", "shop_old"]).expect("chooses");
         assert_eq!(
             all,

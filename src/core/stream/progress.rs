@@ -99,8 +99,8 @@ pub struct CopyRow {
     #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub since: TransactionSet,
     /// What happens to the rows that the target table already had.
-    #[serde(default, skip_serializing_if = "OldRows::is_none")]
-    pub old_rows: OldRows,
+    #[serde(default, skip_serializing_if = "ExistingRowsAction::is_none")]
+    pub old_rows: ExistingRowsAction,
 }
 
 impl CopyRow {
@@ -113,7 +113,7 @@ impl CopyRow {
             is_done: false,
             lacks_indexes: false,
             since: TransactionSet::default(),
-            old_rows: OldRows::None,
+            old_rows: ExistingRowsAction::None,
         }
     }
 }
@@ -121,7 +121,7 @@ impl CopyRow {
 /// What happens to the rows that the target table had before its copy started. Irrelevant once the table is fully copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OldRows {
+pub enum ExistingRowsAction {
     #[default]
     None,
     /// The table is emptied before its first chunk. If a staging table is used, it is created with the target table's
@@ -136,7 +136,7 @@ pub enum OldRows {
     Published,
 }
 
-impl OldRows {
+impl ExistingRowsAction {
     pub fn is_none(&self) -> bool {
         *self == Self::None
     }

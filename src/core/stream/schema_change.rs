@@ -415,7 +415,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn key_with_other_columns_of_same_type_differs() {
+    fn replacing_a_key_column_counts_as_a_key_change() {
         let keyed = |names: [&str; 2]| {
             TableSchema::new(
                 TableName::new("s", "t"),

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn unlogged_cascade_children_are_copied_with_parents() {
+    fn copying_a_parent_includes_its_children_if_cascades_are_not_logged() {
         let child = |of: &str, parent: &str, is_unlogged| TableSchema {
             cascades: vec![Cascade {
                 constraint: "c".into(),

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn reordering_positions_every_column() {
+    fn reordered_columns_get_explicit_positions() {
         let line = "  `b` int DEFAULT NULL,\n";
         let after = BEFORE.replace(line, "").replace("(\n", &format!("(\n{line}"));
         let columns = outcomes(&[("b", "b"), ("id", "id"), ("a", "a"), ("g", "g")]);

@@ -92,7 +92,7 @@ impl TableSchema {
     /// Returns the definition of the target table that receives the rows. Rows on the link have this table's columns. While
     /// the table is being copied again, this is the staging table.
     pub fn on_target(&self) -> Cow<'_, Self> {
-        let live = self.live_on_target();
+        let live = self.live_target_definition();
         if self.state.is_staged {
             return Cow::Owned(reshape::renamed(&live, &staging_name(&live.name)));
         }
@@ -101,7 +101,7 @@ impl TableSchema {
 
     /// Returns the definition of the live table, [`Self::target_name`]. If a staging table exists, this is the definition
     /// that applies after the swap.
-    pub fn live_on_target(&self) -> Cow<'_, Self> {
+    pub fn live_target_definition(&self) -> Cow<'_, Self> {
         let Some(map) = &self.map else {
             return Cow::Borrowed(self);
         };

@@ -18,7 +18,8 @@ use crate::core::apply::row_by_row::RowByRowLog;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, NodeId, Seq};
 use crate::core::job::status::{
-    Activity, CopyHeld, Durable, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus, TableProgress,
+    Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
+    TableProgress,
 };
 use crate::core::link::recent_rate::RecentRate;
 use crate::core::link::wait_clock::WaitClock;
@@ -320,7 +321,7 @@ impl SinkMeter {
     }
 
     /// Returns why the copy must wait; `None` if it can continue.
-    pub fn copy_held(&self) -> Option<CopyHeld> {
+    pub fn copy_held(&self) -> Option<CopySuspension> {
         self.lock().copy_held(self.now())
     }
 
@@ -353,9 +354,9 @@ impl SinkMeter {
     }
 
     /// Returns the committed position, to be reported to the source.
-    pub fn durable(&self) -> Durable {
+    pub fn durable(&self) -> DurablePosition {
         let state = self.lock();
-        Durable {
+        DurablePosition {
             executed: state.durable.to_string(),
             seq: state.durable_seq.0,
         }
@@ -456,11 +457,11 @@ impl State {
 
     /// Returns why the copy must pause; `None` if it can continue. Pausing lets the lag fall, because streamed changes wait only
     /// for chunks that are already open, and no new chunks are opened.
-    fn copy_held(&self, now: Duration) -> Option<CopyHeld> {
+    fn copy_held(&self, now: Duration) -> Option<CopySuspension> {
         let lag_ms = self.lag.lag_ms(now).filter(|_| !self.status.read.is_empty())?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;
         let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying");
-        (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopyHeld { lag_ms, lag_max_ms })
+        (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopySuspension { lag_ms, lag_max_ms })
     }
 
     /// Returns the pending prepared transactions. Between heartbeats, their age is extrapolated with the local clock.
@@ -625,7 +626,7 @@ mod tests {
         commit(&meter, 6, 0);
         assert_eq!(
             meter.durable(),
-            Durable {
+            DurablePosition {
                 executed: set(6).to_string(),
                 seq: 6
             }

@@ -54,7 +54,7 @@ pub trait Sink: Sized + Send {
     fn ownership(spec: &Self::Spec) -> Self::Ownership;
 
     /// Checks whether the target meets this job's requirements. Read-only.
-    fn examine(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
+    fn precheck(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
 
     /// Completes when this peer can no longer reach the target, or when the target's address has changed. It works independently
     /// of any operation that the sink is waiting for.
@@ -121,7 +121,10 @@ pub trait OwnershipStore: Send + Sync {
 
     /// Returns the earlier incarnations of the job that this cluster left on the target, each with its instance id. They were
     /// purged from the cluster but not from the target, so an owner that is unaware of the purge may still be writing.
-    fn earlier(&self, request: &AcquireRequest) -> impl Future<Output = Result<Vec<(JobId, JobInstanceId)>, Self::Error>> + Send;
+    fn earlier_incarnations(
+        &self,
+        request: &AcquireRequest,
+    ) -> impl Future<Output = Result<Vec<(JobId, JobInstanceId)>, Self::Error>> + Send;
 
     /// Fences out the owner by raising the epoch. Afterwards, only a peer that has seen the new epoch can acquire the fence.
     /// Returns `None` if the job never had an owner.

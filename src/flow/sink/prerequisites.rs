@@ -31,7 +31,7 @@ const EXAMINE_TIMEOUT: Duration = Duration::from_secs(30);
 /// `Refused` with all faults found on the target, or the error that the source's peer reported.
 pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
     refuse_circular(args).await?;
-    refuse(&S::examine(target, &args.spec).await?, Severity::Fail)?;
+    refuse(&S::precheck(target, &args.spec).await?, Severity::Fail)?;
     let fence = S::ownership(target).inspect(&args.job).await;
     if fence.map_err(Into::into)?.is_some() {
         return Ok(());
@@ -84,7 +84,7 @@ pub(crate) async fn with_missing_privileges<S: Sink>(error: FlowError, target: &
     if !matches!(&error, FlowError::Database(failure) if failure.code == ErrorCode::MissingPrivilege) {
         return error.classify(has_run);
     }
-    let examined = S::examine(target, spec).await;
+    let examined = S::precheck(target, spec).await;
     match examined.and_then(|findings| refuse(&findings, Severity::Warn)) {
         Err(FlowError::Refused(faults)) => FlowError::Refused(faults),
         _ => error,

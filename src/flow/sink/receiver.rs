@@ -86,25 +86,13 @@ pub struct ReceiverArgs {
 }
 
 /// Receives until the connection fails, the source reports an end, or the applier exits.
-pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
-    let ReceiverArgs {
-        peer,
-        mut frames,
-        mut acks,
-        items,
-        meter,
-        window_bytes,
-        growth,
-        feedback,
-        live,
-        scope,
-    } = args;
-    let window = Window::new(window_bytes, growth);
-    let mut receiving = std::pin::pin!(receive(&peer, &mut frames, &items, &meter));
+pub async fn run(mut args: ReceiverArgs) -> Result<Infallible, FlowError> {
+    let window = Window::new(args.window_bytes, args.growth);
+    let mut receiving = std::pin::pin!(receive(&args.peer, &mut args.frames, &args.items, &args.meter));
     tokio::select! {
         failed = &mut receiving => failed,
-        never = sample_queue(&items, &meter) => match never {},
-        failed = acknowledge(&mut acks, &meter, window, feedback, live, scope) => match failed {
+        never = sample_queue(&args.items, &args.meter) => match never {},
+        failed = acknowledge(&mut args.acks, &args.meter, window, args.feedback, args.live, args.scope) => match failed {
             Err(FlowError::StageEnded(closed)) => Err(closed.into()),
             // The source has ended and accepts no more acknowledgements, but its error report may still arrive.
             _ => receiving.await,

@@ -63,7 +63,7 @@ impl SourceChoice {
     /// The reason why no peer is available.
     pub(crate) fn choose(&mut self, choose: &ChooseSource) -> Result<SourcePeer, String> {
         self.chosen_at = Some(Instant::now());
-        let avoid = self.avoided();
+        let avoid = self.avoided_peers();
         let peer = choose(&avoid).or_else(|reason| if avoid.is_empty() { Err(reason) } else { choose(&[]) })?;
         self.crashes.observe(&peer);
         Ok(peer)
@@ -114,7 +114,7 @@ impl SourceChoice {
         self.failures.iter().rfind(|failure| failure.node == *node)
     }
 
-    fn avoided(&mut self) -> Vec<NodeId> {
+    fn avoided_peers(&mut self) -> Vec<NodeId> {
         self.failures.retain(|failure| failure.at.elapsed() < FAILURE_WINDOW);
         let mut nodes: Vec<NodeId> = self.failures.iter().map(|failure| failure.node.clone()).collect();
         nodes.sort();

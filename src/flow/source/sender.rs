@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::job::spec::LinkSpec;
-use crate::core::job::status::{Durable, ErrorReport, PreparedWait, SentTotals};
+use crate::core::job::status::{DurablePosition, ErrorReport, PreparedWait, SentTotals};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress_edit::Resumption;
@@ -90,7 +90,7 @@ pub struct SenderArgs {
     pub totals: watch::Sender<SentTotals>,
     pub meter: Arc<SenderMeter>,
     /// The position that the sink has reported as committed.
-    pub durable: watch::Sender<Durable>,
+    pub durable: watch::Sender<DurablePosition>,
     /// Whether the sink has asked to pause the copy.
     pub copy_held: watch::Sender<bool>,
     /// Tables for which the sink wants minimal images, for `mysql::stages::image_minimizer`.
@@ -103,56 +103,39 @@ pub struct SenderArgs {
 
 /// Sends until the items end, the stream fails, or `stop` is cancelled. When the items end, it returns `Ok` after passing
 /// everything to the link. On `stop`, it returns `Ok` immediately; the sink requests uncommitted items again.
-pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowError> {
-    let SenderArgs {
-        task,
-        items,
-        heartbeat,
-        frames,
-        mut acks,
-        link,
-        window_bytes,
-        rates,
-        totals,
-        meter,
-        durable,
-        copy_held,
-        minimal,
-        next_scope,
-        resumption,
-    } = args;
+pub async fn run(mut args: SenderArgs, stop: CancellationToken) -> Result<(), FlowError> {
     let requests = SinkRequests {
-        durable,
-        copy_held,
-        minimal,
-        next_scope,
-        resumption,
+        durable: args.durable,
+        copy_held: args.copy_held,
+        minimal: args.minimal,
+        next_scope: args.next_scope,
+        resumption: args.resumption,
     };
-    let granted = watch::Sender::new(window_bytes);
-    let inbox = Inbox::new(items, &link);
+    let granted = watch::Sender::new(args.window_bytes);
+    let inbox = Inbox::new(args.items, &args.link);
     let mut sender = Sender {
-        heartbeat,
-        frames,
-        link,
+        heartbeat: args.heartbeat,
+        frames: args.frames,
+        link: args.link,
         granted: granted.subscribe(),
-        window_bytes,
+        window_bytes: args.window_bytes,
         sent: 0,
         encoder: BatchEncoder::default(),
-        rates: rates.clone(),
-        totals,
-        meter,
-        series: SenderSeries::new(&task),
+        rates: args.rates.clone(),
+        totals: args.totals,
+        meter: args.meter,
+        series: SenderSeries::new(&args.task),
     };
     tokio::select! {
         sent = sender.send_all(inbox) => sent,
-        failed = read_acks(&mut acks, &granted, &rates, &requests) => failed.map(|never| match never {}),
+        failed = read_acks(&mut args.acks, &granted, &args.rates, &requests) => failed.map(|never| match never {}),
         () = stop.cancelled() => Ok(()),
     }
 }
 
 /// Publishes the sink's latest requests to the stages of the source task.
 struct SinkRequests {
-    durable: watch::Sender<Durable>,
+    durable: watch::Sender<DurablePosition>,
     copy_held: watch::Sender<bool>,
     minimal: watch::Sender<MinimalTables>,
     next_scope: watch::Sender<Option<Box<JobScope>>>,
@@ -170,7 +153,7 @@ async fn read_acks(
         match acks.recv::<SinkToSource>().await? {
             SinkToSource::Credit { bytes } => granted.send_modify(|total| *total = total.saturating_add(bytes)),
             SinkToSource::Durable { executed, seq } => {
-                requests.durable.send_replace(Durable { executed, seq });
+                requests.durable.send_replace(DurablePosition { executed, seq });
             }
             SinkToSource::Rate { bytes_per_s } => {
                 if let Some(own) = rates.first() {

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::core::job::status::SenderWaits;
+use crate::core::job::status::SenderWaitTimes;
 use crate::core::link::wait_clock::WaitClock;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +46,9 @@ impl SenderMeter {
     }
 
     /// Reads the clocks. `queue_bytes` is the size of the sender's backlog.
-    pub fn read(&self, queue_bytes: u64) -> SenderWaits {
+    pub fn read(&self, queue_bytes: u64) -> SenderWaitTimes {
         let [credit, rate, link] = self.lock().each_mut().map(|clock| clock.read(self.started_at.elapsed()));
-        SenderWaits {
+        SenderWaitTimes {
             queue_bytes,
             credit,
             rate,

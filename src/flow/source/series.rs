@@ -5,7 +5,7 @@
 
 use metrics::Counter;
 
-use crate::core::job::status::SenderWaits;
+use crate::core::job::status::SenderWaitTimes;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::telemetry::metrics::{
@@ -116,7 +116,7 @@ impl SenderWaitSeries {
     }
 
     /// Adds the increase since the last call to the counters.
-    pub fn update(&mut self, waits: SenderWaits) {
+    pub fn update(&mut self, waits: SenderWaitTimes) {
         self.queue.set(waits.queue_bytes as f64);
         self.credit.update(waits.credit.total_ms);
         self.rate.update(waits.rate.total_ms);

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn split_middle_part_has_no_end_marks() {
+    fn splitting_a_middle_part_adds_no_transaction_boundaries() {
         let middle = TxnPart {
             is_first: false,
             is_last: false,

@@ -89,7 +89,7 @@ pub struct NewTopicSpec {
 
 /// The offset at which reading a compacted topic stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadEnd {
+pub enum ReadLimit {
     /// Stop at the first open transaction, without waiting. A commit from the last few milliseconds may be missed.
     Stable,
     /// Read everything that was acknowledged before the call, waiting for open transactions to end.
@@ -163,7 +163,7 @@ impl KafkaClient {
                 self.admin.create_topics(topics, options).await?,
             )?;
             let names: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-            while !validate_only && self.count_served(&names).await? != Some(names.len()) {
+            while !validate_only && self.count_ready_topics(&names).await? != Some(names.len()) {
                 sleep(RETRY_DELAY).await;
             }
             Ok(())
@@ -174,7 +174,7 @@ impl KafkaClient {
     /// Waits until every partition of these topics has a responsive leader. Topics that do not exist are ignored.
     pub async fn await_leaders(&self, topics: &[String]) -> Result<(), ClientError> {
         call("find a leader for each partition of the job", CALL_TIMEOUT, async {
-            while self.count_served(topics).await?.is_none() {
+            while self.count_ready_topics(topics).await?.is_none() {
                 sleep(RETRY_DELAY).await;
             }
             Ok(())
@@ -183,7 +183,7 @@ impl KafkaClient {
     }
 
     /// Returns the last committed value of each key in partition 0. A topic that does not exist is an error.
-    pub async fn read_compacted(&self, topic: &str, end: ReadEnd) -> Result<BTreeMap<String, Bytes>, ClientError> {
+    pub async fn read_compacted(&self, topic: &str, end: ReadLimit) -> Result<BTreeMap<String, Bytes>, ClientError> {
         let action = format!("read the topic `{topic}` to its end");
         let builder = self
             .kafka
@@ -262,7 +262,7 @@ impl KafkaClient {
 
     /// Returns how many of the topics exist; `None` if a partition leader does not respond. Metadata alone is not enough, because
     /// it lists leaders before they are ready.
-    async fn count_served(&self, names: &[String]) -> krafka::Result<Option<usize>> {
+    async fn count_ready_topics(&self, names: &[String]) -> krafka::Result<Option<usize>> {
         let topics = self.existing_topics(names).await?;
         let ends: Vec<_> = partitions_of(&topics)
             .into_iter()
@@ -274,7 +274,7 @@ impl KafkaClient {
 
     /// Reads the latest value of each key, up to `end`. The consumer's position advances past control records and aborted
     /// records, but never into an open transaction.
-    async fn read_values(&self, consumer: &Consumer, topic: &str, end: ReadEnd) -> krafka::Result<BTreeMap<String, Bytes>> {
+    async fn read_values(&self, consumer: &Consumer, topic: &str, end: ReadLimit) -> krafka::Result<BTreeMap<String, Bytes>> {
         self.require_read_access(topic).await?;
         let end_offset = self.end_offset(topic, end).await?;
         consumer.assign(topic, vec![0]).await?;
@@ -316,8 +316,8 @@ impl KafkaClient {
 
     /// Returns the topic's end offset. A new leader rejects the request until its high watermark has caught up (KIP-207), and the
     /// library retries.
-    async fn end_offset(&self, topic: &str, end: ReadEnd) -> krafka::Result<i64> {
-        let options = ListOffsetsOptions::default().read_committed(end == ReadEnd::Stable);
+    async fn end_offset(&self, topic: &str, end: ReadLimit) -> krafka::Result<i64> {
+        let options = ListOffsetsOptions::default().read_committed(end == ReadLimit::Stable);
         let answers = self
             .admin
             .list_offsets([(TopicPartition::new(topic, 0), OffsetSpec::Latest)], options)

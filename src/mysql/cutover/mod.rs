@@ -3,7 +3,7 @@
 mod accounts;
 pub(crate) mod closed_source;
 mod decision;
-mod survey;
+mod inventory;
 
 use crate::core::cutover::server_command::{ServerCommand, ServerReply};
 use crate::core::job::spec::DatabaseSpec;
@@ -68,9 +68,9 @@ async fn execute(
 ) -> Result<Option<String>, Error> {
     match order {
         ServerCommand::Inspect => {}
-        ServerCommand::Survey(schemas) => answer.survey = survey::survey(session, schemas).await?,
-        ServerCommand::ReadCounters(schemas) => answer.counters = survey::counters(session, schemas).await?,
-        ServerCommand::FindWriters(schemas) => answer.has_writers = survey::has_writers(session, schemas).await?,
+        ServerCommand::Survey(schemas) => answer.survey = inventory::read(session, schemas).await?,
+        ServerCommand::ReadCounters(schemas) => answer.counters = inventory::counters(session, schemas).await?,
+        ServerCommand::FindWriters(schemas) => answer.has_writers = inventory::has_writers(session, schemas).await?,
         ServerCommand::RaiseCounters(wanted) => {
             for (table, next) in wanted {
                 counters::raise_once(session, table, *next).await?;

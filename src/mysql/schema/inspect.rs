@@ -52,7 +52,7 @@ pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<Ta
     show_hidden_keys(session).await?;
     session.execute(BEGIN_PRINTING).await?;
     let tables = read_tables(session, names).await;
-    end_printing(session, tables).await
+    restore_session_settings(session, tables).await
 }
 
 /// Returns the output of `SHOW CREATE TABLE` with no characters replaced by `?`, in the same form as `tables`. Returns `None` if
@@ -72,14 +72,14 @@ pub async fn create_sql(session: &mut Session, name: &TableName) -> Result<Optio
         Ok(exact_text::with_labels(&sql, &columns.ok_or_else(|| missing(name))?.1))
     };
     let printed = printing.await;
-    match end_printing(session, printed).await {
+    match restore_session_settings(session, printed).await {
         Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
         printed => printed.map(Some),
     }
 }
 
 /// Restores the settings that `BEGIN_PRINTING` saved, and returns the outcome.
-async fn end_printing<T>(session: &mut Session, outcome: Result<T, Error>) -> Result<T, Error> {
+async fn restore_session_settings<T>(session: &mut Session, outcome: Result<T, Error>) -> Result<T, Error> {
     if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
         session.execute(END_PRINTING).await?;
     }

@@ -662,7 +662,7 @@ impl<'a> Applier<'a> {
             sink.on_ddl.action(ddl.kind)
         };
         let (seq, tables) = match action {
-            _ if self.target.is_returning(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
+            _ if self.target.is_looped_back(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
             _ if self.target.committer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
             DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, false).await?,
             DdlAction::Apply | DdlAction::Pause => {

@@ -11,7 +11,7 @@ use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
@@ -82,7 +82,7 @@ pub(crate) struct CommittedProgress {
     skips: Skips,
     /// Whether the stream has yet to reach a transaction that was skipped or that paused the job. Committing such a transaction
     /// also writes conflict records.
-    has_notes: bool,
+    has_pending_records: bool,
     /// Whether some table is fully copied and may still lack indexes.
     is_index_due: bool,
 }
@@ -99,9 +99,9 @@ impl CommittedProgress {
             progress,
             conflicts,
             skips: Skips::new(),
-            has_notes: false,
+            has_pending_records: false,
         };
-        read.refresh_has_notes();
+        read.refresh_pending_records();
         Ok(read)
     }
 
@@ -146,9 +146,9 @@ impl CommittedProgress {
     }
 
     /// Returns how existing target rows in the range of a chunk are handled.
-    pub(crate) fn old_rows(&self, chunk: &Chunk) -> OldRows {
+    pub(crate) fn old_rows(&self, chunk: &Chunk) -> ExistingRowsAction {
         self.copy_at(chunk.table)
-            .map_or(OldRows::None, |at| self.progress.copy[at].old_rows)
+            .map_or(ExistingRowsAction::None, |at| self.progress.copy[at].old_rows)
     }
 
     /// Returns the index of a table's copy row.
@@ -194,14 +194,14 @@ impl CommittedProgress {
             self.is_index_due = self.progress.is_index_due();
         }
         self.conflicts = conflicts;
-        self.refresh_has_notes();
+        self.refresh_pending_records();
         self.progress.seq
     }
 
     /// Sets the transactions that an operator skipped. Each skip is recorded when its transaction becomes part of progress.
     pub(crate) fn set_skips(&mut self, skips: Skips) {
         self.skips = skips;
-        self.refresh_has_notes();
+        self.refresh_pending_records();
     }
 
     pub(crate) fn is_skipped(&self, gtid: &TransactionId) -> bool {
@@ -210,13 +210,13 @@ impl CommittedProgress {
 
     /// Returns whether an upcoming commit must also write skip or conflict records. If so, each commit has to be checked with
     /// `has_records_for`.
-    pub(crate) fn has_notes(&self) -> bool {
-        self.has_notes
+    pub(crate) fn has_pending_records(&self) -> bool {
+        self.has_pending_records
     }
 
     /// Returns whether committing any of these transactions also writes skip or conflict records.
     pub(crate) fn has_records_for(&self, transactions: &TransactionSet) -> bool {
-        self.has_notes && self.skipped_or_paused().any(|gtid| transactions.contains(&gtid))
+        self.has_pending_records && self.skipped_or_paused().any(|gtid| transactions.contains(&gtid))
     }
 
     /// The transactions that an operator skipped, and those that caused the job to pause.
@@ -227,10 +227,10 @@ impl CommittedProgress {
             .filter_map(|text| TransactionId::parse(text).ok())
     }
 
-    fn refresh_has_notes(&mut self) {
+    fn refresh_pending_records(&mut self) {
         let is_to_come = |gtid: TransactionId| !self.progress.executed.contains(&gtid);
-        let has_notes = self.skipped_or_paused().any(is_to_come);
-        self.has_notes = has_notes;
+        let has_pending_records = self.skipped_or_paused().any(is_to_come);
+        self.has_pending_records = has_pending_records;
     }
 
     /// Returns the statements that write the origin mark, which must run first in any transaction that changes rows. Returns
@@ -326,7 +326,11 @@ pub(crate) fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
         cursor: chunk.high.clone().or_else(|| before.cursor.clone()),
         rows: before.rows + chunk.rows.len() as u64,
         is_done: chunk.is_last,
-        old_rows: if chunk.is_last { OldRows::None } else { before.old_rows },
+        old_rows: if chunk.is_last {
+            ExistingRowsAction::None
+        } else {
+            before.old_rows
+        },
         ..before.clone()
     }
 }

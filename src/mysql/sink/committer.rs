@@ -171,7 +171,7 @@ impl Committer {
 
     /// Commits progress after a table was emptied. If the transaction that deleted the rows is still open, both are committed
     /// together.
-    pub(crate) async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
+    pub(crate) async fn commit_after_clearing(&mut self, next: NextProgress) -> Result<Seq, Error> {
         match self.commit_open(self.progress.conflicts().clone(), next, 0).await {
             Ok(seq) => Ok(seq),
             Err(failure) => {

@@ -41,7 +41,7 @@ impl Owner {
         fence::prepare_control(&mut control).await?;
         meta.ensure(&mut control).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
-        let previous_crashes = fence::deaths(&mut control, &meta, &request.job).await?;
+        let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
         Ok(Self {
             control,
             meta,

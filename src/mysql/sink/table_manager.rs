@@ -7,7 +7,7 @@ use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
 use crate::core::stream::item::CopyPlan;
-use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -25,7 +25,7 @@ pub(crate) struct PreparedTable {
     /// The table was just created, and will be copied.
     pub is_new: bool,
     /// How existing rows are handled.
-    pub old_rows: OldRows,
+    pub old_rows: ExistingRowsAction,
 }
 
 /// Borrowed from `Target` for one operation. Operations that write require that nothing is in flight.
@@ -213,7 +213,7 @@ impl<'a> TableManager<'a> {
         if let Err(error) = emptied {
             return Err(self.committer.abort(GroupFailure::Other(error)).await);
         }
-        self.committer.commit_emptied(next).await
+        self.committer.commit_after_clearing(next).await
     }
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
@@ -233,7 +233,7 @@ async fn create_if_missing(
     existing: ExistingTable,
 ) -> Result<PreparedTable, Error> {
     let old_rows = create::old_rows(session, table, existing).await?;
-    if old_rows == OldRows::Dropped {
+    if old_rows == ExistingRowsAction::Dropped {
         return Ok(PreparedTable { is_new: false, old_rows });
     }
     let wanted = if old_rows.is_none() { content } else { Content::Any };

@@ -123,7 +123,7 @@ impl Target {
     }
 
     /// Returns whether the job has a loop guard and a change with this origin has already passed through the target.
-    pub(crate) fn is_returning(&self, origin: &Origin) -> bool {
+    pub(crate) fn is_looped_back(&self, origin: &Origin) -> bool {
         let owner = self.committer.owner_ref();
         owner.has_loop_guard() && origin.contains(owner.server_uuid())
     }
@@ -176,7 +176,7 @@ impl Target {
     /// Returns whether groups may run in parallel. They may not after recent parallel commits failed, while an upcoming commit
     /// must write skip or conflict records, or if the job has a `reverse_job`.
     pub fn may_submit_groups(&self) -> bool {
-        !self.queue.groups_are_serial() && !self.committer.committed().has_notes() && !self.conflicts.is_paired()
+        !self.queue.groups_are_serial() && !self.committer.committed().has_pending_records() && !self.conflicts.is_paired()
     }
 
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
@@ -256,7 +256,7 @@ impl Sink for Target {
         Ownership::new(spec)
     }
 
-    async fn examine(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         let mut session = Session::connect(&spec.endpoint).await?;
         let findings = preflight::precheck_target(&mut session, job, spec).await;
         session.close().await;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::JobSpec;
-use crate::core::job::status::TablesRead;
+use crate::core::job::status::DefinitionProgress;
 use crate::core::scope::selection::SelectedTable;
 use crate::core::sql::token::{Escapes, SqlToken, tokens};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
@@ -49,7 +49,7 @@ pub struct Definitions {
 pub async fn read_all(
     session: &mut Session,
     spec: &JobSpec,
-    tables_read: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Definitions, Error> {
     let form = positions::preferred_form(session).await?;
     let mut reader = DefinitionReader::from_now(session, form).await?;
@@ -89,7 +89,7 @@ pub struct DefinitionReader {
     changes: SchemaChanges,
     known: BTreeMap<TableName, TableSchema>,
     /// Receives the number of tables read so far.
-    tables_read: watch::Sender<Option<TablesRead>>,
+    tables_read: watch::Sender<Option<DefinitionProgress>>,
 }
 
 impl DefinitionReader {
@@ -172,12 +172,12 @@ async fn read_missing(
     spec: &JobSpec,
     chosen: &[SelectedTable],
     known: &mut BTreeMap<TableName, TableSchema>,
-    tables_read: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<(), Error> {
     let is_missing = |chosen: &&SelectedTable| !known.contains_key(&chosen.name);
     let missing: Vec<SelectedTable> = chosen.iter().filter(is_missing).cloned().collect();
     for some in missing.chunks(TABLES_PER_BATCH) {
-        tables_read.send_replace(Some(TablesRead {
+        tables_read.send_replace(Some(DefinitionProgress {
             read: known.len() as u64,
             tables: chosen.len() as u64,
         }));

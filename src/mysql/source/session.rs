@@ -2,7 +2,7 @@
 //! for ours.
 //!
 //! Every session on a source is opened here. Our statements stop waiting for a table lock after a second, and the server aborts a
-//! statement whose result is not being read. `waiting_users` monitors statements that may run longer.
+//! statement whose result is not being read. `blocking_monitor` monitors statements that may run longer.
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;

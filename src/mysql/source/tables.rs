@@ -221,7 +221,7 @@ pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<
 }
 
 /// Returns the default collations of the schemas that the job's rules can match.
-pub(crate) async fn wanted_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
+pub(crate) async fn selected_schema_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
     let mut collations = schema_collations(session).await?;
     let wanted = spec.scope().selector();
     collations.retain(|schema, _| wanted.has_schema(schema));

@@ -154,7 +154,7 @@ impl InterleaveStage {
                 }
                 done = self.args.tasks.next(), if !self.is_over && !self.args.tasks.is_idle() => {
                     if let Some((table, outcome)) = done? {
-                        self.args.interleaver.put_read(table, outcome);
+                        self.args.interleaver.accept_read_outcome(table, outcome);
                     }
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
@@ -276,7 +276,7 @@ impl InterleaveStage {
             return Ok(());
         }
         if !self.was_postponed
-            && let Some(ahead) = found.premature_until().await?
+            && let Some(ahead) = found.required_position().await?
         {
             self.was_postponed = true;
             self.args.unfinished.union(&ahead);
@@ -284,7 +284,7 @@ impl InterleaveStage {
             return Ok(());
         }
         let change = found
-            .end(self.args.interleaver.processed(), self.args.interleaver.probable_position())
+            .finish(self.args.interleaver.processed(), self.args.interleaver.probable_position())
             .await?;
         items.push(Item::Scope(Box::new(change)));
         self.end();

@@ -18,7 +18,7 @@ use crate::core::stream::item::{Item, TxnPart};
 use crate::core::stream::log_details::{LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::stream::progress::{CopyRow, OldRows};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
@@ -44,7 +44,7 @@ struct OpenTxn {
     /// The servers that this transaction passed through before the source.
     origin: Origin,
     /// Whether the loop guard found that this transaction has already been on the target.
-    is_returning: bool,
+    is_looped_back: bool,
     acknowledged: Option<Arc<TransactionSet>>,
     /// The details of the pending changes; `None` if the reader gives none.
     details: Option<LogDetails>,
@@ -73,7 +73,7 @@ const PART_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct Interleaver {
     copy: CopyState,
-    /// Tables with [`OldRows::Published`]. All changes to these tables are sent, even to keys that have not been copied yet.
+    /// Tables with [`ExistingRowsAction::Published`]. All changes to these tables are sent, even to keys that have not been copied yet.
     published: HashSet<SchemaId>,
     oracle: KeyOracle,
     /// All transactions that were merged.
@@ -103,7 +103,7 @@ struct PreparedXa {
 impl Interleaver {
     /// Creates an interleaver for a stream that begins after `from`; `copy` is the target's copy progress for each table.
     pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
-        let published = copy.iter().filter(|row| row.old_rows == OldRows::Published);
+        let published = copy.iter().filter(|row| row.old_rows == ExistingRowsAction::Published);
         let id_of = |row: &CopyRow| tables.iter().position(|table| table.name == row.table).map(schema_id);
         Self {
             copy: CopyState::new(tables, copy),
@@ -237,7 +237,7 @@ impl Interleaver {
                     pending_bytes: 0,
                     prepared: None,
                     origin: Origin::default(),
-                    is_returning: false,
+                    is_looped_back: false,
                     acknowledged: self.acknowledged.clone(),
                     details: None,
                     next_place: RowLocation::default(),
@@ -310,7 +310,7 @@ impl Interleaver {
             .ok_or_else(|| out_of_order("an origin mark outside of a transaction"))?;
         let origin = self.guarded(origin, &txn.gtid);
         let txn = open_txn(&mut self.txn)?;
-        txn.is_returning = self.guarded_target.as_ref().is_some_and(|target| origin.contains(target));
+        txn.is_looped_back = self.guarded_target.as_ref().is_some_and(|target| origin.contains(target));
         txn.origin = origin;
         Ok(())
     }
@@ -325,7 +325,7 @@ impl Interleaver {
             .txn
             .take()
             .ok_or_else(|| out_of_order("the end of a transaction without its beginning"))?;
-        if txn.is_returning {
+        if txn.is_looped_back {
             if txn.is_begun {
                 return Err(unmarked_large_transaction(&txn.gtid).into());
             }
@@ -359,7 +359,7 @@ impl Interleaver {
             bytes = memory_bytes(&changes);
         }
         let txn = open_txn(&mut self.txn)?;
-        if txn.is_returning || changes.is_empty() {
+        if txn.is_looped_back || changes.is_empty() {
             return Ok(());
         }
         if txn.pending_bytes >= PART_BYTES {
@@ -453,7 +453,7 @@ impl Interleaver {
     }
 
     /// Takes the result of reading a table's open chunk. It is ignored if the chunk was discarded meanwhile.
-    pub fn put_read(&mut self, id: SchemaId, outcome: ReadOutcome) {
+    pub fn accept_read_outcome(&mut self, id: SchemaId, outcome: ReadOutcome) {
         match outcome {
             ReadOutcome::Rows(read) => self.copy.put_rows(id, read),
             ReadOutcome::TooLarge => self.copy.mark_unusable(id, DiscardReason::TooLarge),

@@ -60,9 +60,9 @@ impl Projector {
         if self.tables.is_empty() {
             return Ok(item);
         }
-        let questions = questions(&self.tables, &item)?;
-        if !questions.is_empty() {
-            Box::pin(self.oracle.evaluate(questions)).await?;
+        let queries = filter_queries(&self.tables, &item)?;
+        if !queries.is_empty() {
+            Box::pin(self.oracle.evaluate(queries)).await?;
         }
         Ok(match item {
             Item::Txn(part) => Item::Txn(self.part(part)?),
@@ -128,8 +128,8 @@ impl Projector {
 }
 
 /// The rows of an item for which only the server can evaluate the filter.
-fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<Vec<FilterQuery<'a>>, Error> {
-    let mut questions = Vec::new();
+fn filter_queries<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<Vec<FilterQuery<'a>>, Error> {
+    let mut queries = Vec::new();
     let mut judge = |id: SchemaId, row: &Row| {
         let Some(table) = tables.get(&id) else { return Ok(()) };
         let Some(filter) = table.projection.filter() else {
@@ -140,7 +140,7 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
             Ok(None) => filter.constants(row),
             Err(error) => Err(error),
         };
-        questions.push(FilterQuery {
+        queries.push(FilterQuery {
             table: id,
             filter,
             constants: asked.map_err(|error| Error::bad_row(&table.name, error))?,
@@ -160,7 +160,7 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
         Item::Chunk(chunk) => chunk.rows.iter().try_for_each(|row| judge(chunk.table, row))?,
         Item::Start { .. } | Item::Table { .. } | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {}
     }
-    Ok(questions)
+    Ok(queries)
 }
 
 fn projection_error(table: &Mapped, error: ProjectionError, gtid: &TransactionId) -> Error {

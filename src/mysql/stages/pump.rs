@@ -75,7 +75,7 @@ impl Pump {
         }
     }
 
-    pub(crate) fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
+    pub(crate) fn into_sender(self) -> ByteSender<Vec<ReaderEvent>> {
         self.out
     }
 

@@ -1,7 +1,7 @@
 //! Determines which source tables are affected when a job's table selection changes (docs/algorithms/copy.md#scope).
 //!
 //! `interleave_stage` uses it in two steps. The slow step, `begin`, runs while the stream continues with the old set of tables. The
-//! quick step, `end`, runs while merging is paused between two transactions, and returns the definitions that are valid at that
+//! quick step, `finish`, runs while merging is paused between two transactions, and returns the definitions that are valid at that
 //! point of the stream.
 
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl ScopeLookup {
         Ok(lookup)
     }
 
-    /// Returns whether the lookup has expired. `end` would be slow for an old lookup, because it reads the binlog written since
+    /// Returns whether the lookup has expired. `finish` would be slow for an old lookup, because it reads the binlog written since
     /// then.
     pub fn is_expired(&self) -> bool {
         self.made_at.elapsed() > AGE_MAX
@@ -91,7 +91,7 @@ impl ScopeLookup {
     /// Returns the transactions that the stream must process before the scope change can apply; `None` if it need not wait. It
     /// must wait if the change resyncs a table that the job does not know yet, because the stream has not reached that table's
     /// `CREATE` or `RENAME` and so lacks its definition.
-    pub async fn premature_until(&mut self) -> Result<Option<TransactionSet>, Error> {
+    pub async fn required_position(&mut self) -> Result<Option<TransactionSet>, Error> {
         let scope = self.spec.scope();
         let is_ahead = |name: &TableName| {
             self.before.effect(&scope, name) == Some(ScopeEffect::CopiedAgain)
@@ -109,7 +109,7 @@ impl ScopeLookup {
     ///
     /// # Errors
     /// Same as `begin`.
-    pub async fn end(mut self, processed: &Position, position: &BinlogPosition) -> Result<ScopeChange, Error> {
+    pub async fn finish(mut self, processed: &Position, position: &BinlogPosition) -> Result<ScopeChange, Error> {
         positions::require_visible(&mut self.session, processed.gtids()).await?;
         let read = self.find_tables().await?;
         let missing = read.executed.subtract(processed.gtids());
@@ -136,7 +136,7 @@ impl ScopeLookup {
         {
             by.rows_estimate = estimate;
         }
-        let collations = tables::wanted_collations(&mut self.session, &self.spec).await?;
+        let collations = tables::selected_schema_collations(&mut self.session, &self.spec).await?;
         self.session.close().await;
         Ok(ScopeChange {
             scope: self.spec.scope(),

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{JobSpec, Task, address};
-use crate::core::job::status::{Durable, SentTotals, SourceStatus, TablesRead};
+use crate::core::job::status::{DefinitionProgress, DurablePosition, SentTotals, SourceStatus};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::progress::Progress;
@@ -104,7 +104,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     frames.send(&SourceToSink::Accepted { source_uuid: None }).await?;
     let (out, items) = channel(args.budget_bytes / 2, QUEUE_ITEMS);
     let watches = Watches::default();
-    watches.durable.send_replace(Durable {
+    watches.durable.send_replace(DurablePosition {
         executed: args.progress.executed.to_string(),
         seq: args.progress.seq.0,
     });
@@ -211,10 +211,10 @@ struct Watches {
     view: watch::Sender<InterleaveView>,
     sent: watch::Sender<SentTotals>,
     meter: Arc<SenderMeter>,
-    durable: watch::Sender<Durable>,
+    durable: watch::Sender<DurablePosition>,
     prepared: watch::Sender<TransactionSet>,
     copy_held: watch::Sender<bool>,
-    tables_read: watch::Sender<Option<TablesRead>>,
+    tables_read: watch::Sender<Option<DefinitionProgress>>,
     server: watch::Sender<Option<String>>,
 }
 
@@ -255,7 +255,7 @@ struct SourceStages {
     out: ByteSender<Outgoing>,
     heartbeats: watch::Sender<SourceHeartbeat>,
     prepared: watch::Sender<TransactionSet>,
-    tables_read: watch::Sender<Option<TablesRead>>,
+    tables_read: watch::Sender<Option<DefinitionProgress>>,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
     next_scope: watch::Receiver<Option<Box<JobScope>>>,
@@ -449,6 +449,6 @@ async fn read_changes(mut reader: impl ChangeReader, mut pump: Pump) -> (FlowErr
             let _kept = pump;
             std::future::pending().await
         }
-        Err(error) => (error, pump.into_out()),
+        Err(error) => (error, pump.into_sender()),
     }
 }

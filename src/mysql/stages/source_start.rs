@@ -16,7 +16,7 @@ use crate::core::check::guard_context::GuardContext;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::job::skip::SKIPS_MAX;
 use crate::core::job::spec::{JobSpec, StartPoint};
-use crate::core::job::status::TablesRead;
+use crate::core::job::status::DefinitionProgress;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::{CopyPlan, Item, TxnPart};
 use crate::core::stream::position::{BinlogPosition, Position};
@@ -126,7 +126,7 @@ pub(crate) async fn prepare(
     spec: &JobSpec,
     mut progress: Progress,
     source: &SourceHistory,
-    tables_read: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Start, Error> {
     let target_uuid = std::mem::take(&mut progress.target_uuid);
     let acknowledged = progress.acknowledged.clone();
@@ -263,7 +263,7 @@ async fn begin(
     session: &mut Session,
     spec: &JobSpec,
     source: &SourceHistory,
-    tables_read: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Start, Error> {
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
     let (executed, tables) = match &spec.source.start {
@@ -286,7 +286,7 @@ async fn begin(
     };
     let source_uuid = session.server_uuid().to_owned();
     let position = Position::from(executed);
-    let catalog = Catalog::new(tables::wanted_collations(session, spec).await?);
+    let catalog = Catalog::new(tables::selected_schema_collations(session, spec).await?);
     let mut items = table_items(&tables);
     items.push(Item::Start {
         catalog: catalog.clone(),
@@ -322,7 +322,7 @@ async fn current_definitions(
     session: &mut Session,
     spec: &JobSpec,
     is_copied: bool,
-    tables_read: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Definitions, Error> {
     let deadline = Instant::now() + prepared_start::WAIT_TIMEOUT;
     loop {

@@ -25,7 +25,6 @@ const BLOCK_BYTES: u64 = 1 << 20;
 /// of the peer share (a guess).
 const DISK_BYTES_MAX: u64 = 64 << 30;
 
-#[derive(Debug)]
 pub(crate) struct XaSpill {
     folder: SpillFolder,
     held: HashMap<TransactionId, HeldRows>,

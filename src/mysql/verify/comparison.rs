@@ -146,7 +146,7 @@ pub(crate) struct VerifyArgs {
     pub tables: Vec<Arc<TableSchema>>,
     pub target: DatabaseSpec,
     pub digesters: DigesterPool,
-    pub ask_source: QuerySource,
+    pub query_source: QuerySource,
     pub applied: GetApplied,
     pub is_copied_again: IsRecopied,
     /// Callback that describes and repairs differing rows.
@@ -429,7 +429,7 @@ impl<'a> TableComparison<'a> {
             one_of: 1,
             first: 0,
         };
-        let answers = self.ask_all(ranges.iter().map(parts).collect()).await?;
+        let answers = self.query_all(ranges.iter().map(parts).collect()).await?;
         self.await_applied(&executed(&answers)).await?;
         let mut parts = DifferingParts::default();
         for (range, answer) in ranges.into_iter().zip(answers) {
@@ -469,7 +469,7 @@ impl<'a> TableComparison<'a> {
 
     /// Queries both sides until each suspected difference in a row or bucket is confirmed or dismissed.
     async fn confirm_differences(&mut self, ranges: Vec<RowsRequest>) -> Result<Vec<RowDifference>, FlowError> {
-        let source = self.ask_all(ranges.clone()).await?;
+        let source = self.query_all(ranges.clone()).await?;
         self.await_applied(&executed(&source)).await?;
         let mut suspects = Suspects::default();
         for (range, source) in ranges.iter().zip(source) {
@@ -703,7 +703,7 @@ impl<'a> TableComparison<'a> {
     }
 
     async fn source_rows(&self, questions: Vec<RowsRequest>) -> Result<(Vec<RowDigest>, TransactionSet), FlowError> {
-        let answers = self.ask_all(questions).await?;
+        let answers = self.query_all(questions).await?;
         let executed = executed(&answers);
         Ok((answers.into_iter().flat_map(|answer| answer.rows).collect(), executed))
     }
@@ -724,7 +724,7 @@ impl<'a> TableComparison<'a> {
     }
 
     /// Sends several requests concurrently, and returns the answers in request order.
-    async fn ask_all(&self, questions: Vec<RowsRequest>) -> Result<Vec<RowsResponse>, FlowError> {
+    async fn query_all(&self, questions: Vec<RowsRequest>) -> Result<Vec<RowsResponse>, FlowError> {
         let asked = stream::iter(questions).map(|question| self.prefetch(question));
         asked.buffered(CONCURRENT_REQUESTS).try_collect().await
     }
@@ -735,7 +735,7 @@ impl<'a> TableComparison<'a> {
 
     /// Starts a request to the source's peer in the background, and retries it after transient errors.
     fn prefetch(&self, question: RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> {
-        let ask = self.args.ask_source.clone();
+        let ask = self.args.query_source.clone();
         let table = self.table.clone();
         // The task is aborted when the returned future is dropped.
         let asking = AbortOnDropHandle::new(tokio::spawn(async move {

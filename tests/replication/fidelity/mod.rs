@@ -9,7 +9,7 @@
 //! can set and do stands in `case.rs`. Statements name tables without a schema; `{schema}` is the schema of the case.
 //!
 //!   scripts/test --test integration fidelity --no-capture              the table: case | copy | stream | kill
-//!   FIDELITY=json,bits scripts/test --test integration fidelity          only the cases whose names contain one of these
+//!   FIDELITY=json,bits scripts/test --test integration fidelity::every_case     only the cases whose names contain one of these
 //!   scripts/test --test integration fidelity::every_case_arrives_in_the_stream     only this way
 
 mod case;
@@ -20,7 +20,7 @@ use crate::support;
 use std::collections::BTreeMap;
 
 use case::{Case, Mode, Verdict};
-use runner::Runner;
+use runner::run_cases;
 use support::servers::{Dialect, Server, servers, start};
 
 /// Each schema change starts the stream anew, at a cost that grows with the tables of its job.
@@ -50,27 +50,32 @@ fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Mode), Verdict>) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn every_case_arrives_in_the_copy() {
-    every_case_arrives(Mode::Copy).await;
+fn every_case_arrives_in_the_copy() {
+    every_case_arrives(Mode::Copy);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn every_case_arrives_in_the_stream() {
-    every_case_arrives(Mode::Stream).await;
+fn every_case_arrives_in_the_stream() {
+    every_case_arrives(Mode::Stream);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn every_case_arrives_across_a_kill() {
-    every_case_arrives(Mode::Kill).await;
+fn every_case_arrives_across_a_kill() {
+    every_case_arrives(Mode::Kill);
 }
 
-async fn every_case_arrives(mode: Mode) {
+fn every_case_arrives(mode: Mode) {
+    let cases = tokio::runtime::Runtime::new().unwrap().block_on(supported_cases());
+    check(servers().source, &cases, &[mode]);
+}
+
+/// The selected cases that this pair of servers supports.
+async fn supported_cases() -> Vec<Case> {
     let mut cases = selected_cases();
-    assert!(!cases.is_empty(), "FIDELITY names no case");
     if servers().source.is_before_9().await {
         cases.retain(|case| case.name != "tagged_gtids");
     }
@@ -90,36 +95,28 @@ async fn every_case_arrives(mode: Mode) {
         // They hold a TIME of 838 hours in JSON, which no statement makes there (docs/guides/tables.md).
         cases.retain(|case| !["json_scalars", "json_from_columns"].contains(&case.name));
     }
-    check(servers().source, &cases, &[mode]).await;
+    cases
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn unlogged_innodb_cascades_are_replicated() {
+fn unlogged_innodb_cascades_are_replicated() {
     let mut cases = selected_cases();
     cases.retain(|case| case.name.starts_with("fk_"));
-    if !cases.is_empty() {
-        let source = start("native", &["--innodb_native_foreign_keys=ON"]);
-        check(source, &cases, &Mode::ALL).await;
-    }
+    let source = start("native", &["--innodb_native_foreign_keys=ON"]);
+    check(source, &cases, &Mode::ALL);
 }
 
-async fn check(source: Server, cases: &[Case], modes: &[Mode]) {
+fn check(source: Server, cases: &[Case], modes: &[Mode]) {
+    assert!(!cases.is_empty(), "FIDELITY selects no case for this test");
     let mut verdicts = BTreeMap::new();
-    let mut runner = Runner::new(source).await;
     for &mode in modes {
-        for some in cases.chunks(CASES_PER_JOB) {
-            verdicts.extend(
-                runner
-                    .run(mode, some)
-                    .await
-                    .into_iter()
-                    .map(|(name, verdict)| ((name, mode), verdict)),
-            );
+        for batch in cases.chunks(CASES_PER_JOB) {
+            for (name, verdict) in run_cases(source, mode, batch) {
+                verdicts.insert((name, mode), verdict);
+            }
         }
     }
-    // Peers print their logs when a test fails while they run; what differs is the report here.
-    drop(runner);
     print(cases, &verdicts);
     let wrong: Vec<_> = verdicts
         .iter()

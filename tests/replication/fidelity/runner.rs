@@ -1,4 +1,4 @@
-//! Three real peers, one at the source's side and two that may run the sink, and one job at a time over the schemas of many cases.
+//! Three real peers, one at the source's side and two that may run the sink, and one job over the schemas of many cases.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,11 +12,8 @@ use serde_json::Value;
 
 use crate::replication::fidelity::case::{Case, Mode, Verdict, Write};
 use crate::support::accounts;
+use crate::support::cluster::TestCluster;
 use crate::support::compare;
-use crate::support::guard;
-use crate::support::job::JobFile;
-use crate::support::peers::PeerGroup;
-use crate::support::schema::TestSchema;
 use crate::support::servers::{Dialect, Server, servers};
 use crate::support::wait;
 
@@ -25,11 +22,6 @@ const LIMIT: Duration = Duration::from_secs(400);
 /// Statements get a lock or fail: nothing else writes the cases' tables.
 const SESSION: &str =
     "SET sql_mode = REPLACE(REPLACE(@@sql_mode, 'NO_ZERO_IN_DATE', ''), 'NO_ZERO_DATE', ''), lock_wait_timeout = 20";
-
-pub struct Runner {
-    peers: PeerGroup,
-    source: Server,
-}
 
 /// The sessions of the cases, open until the last one is written.
 #[derive(Default)]
@@ -40,156 +32,120 @@ struct Run<'a> {
     source: Server,
     mode: Mode,
     cases: &'a [Case],
-    schema: TestSchema,
+    /// The cluster's schema, whose name is the prefix of each case's schema.
+    base: String,
     sessions: Sessions,
     failed: HashMap<&'static str, String>,
 }
 
-impl Runner {
-    /// A runner whose cases are written to this server.
-    pub async fn new(source: Server) -> Self {
-        source.run(&["SET GLOBAL max_connections = 2000"]).await;
-        Self {
-            peers: tokio::task::block_in_place(|| PeerGroup::in_two_sites("fidelity", 1, 2)),
-            source,
+/// Replicates the cases from `source` in one job, and returns the verdict of each.
+pub fn run_cases(source: Server, mode: Mode, cases: &[Case]) -> Vec<(&'static str, Verdict)> {
+    let mut cluster = TestCluster::builder(mode.word()).source(source).two_sites(1, 2).build();
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"/{}.*/\"\n");
+    cluster.on_source(&[
+        "SET GLOBAL max_connections = 2000",
+        "CREATE TABLE {}.mark (id INT PRIMARY KEY)",
+    ]);
+    let mut run = cluster
+        .runtime
+        .block_on(Run::new(source, cluster.schema.base.clone(), mode, cases));
+    if mode == Mode::Copy {
+        cluster.runtime.block_on(run.write(|_| 0, Vec::len));
+    }
+    cluster.submit();
+    // `ddl_partly_outside` renames a table into a schema that is not of the job, which needs rights there.
+    let outside = format!(
+        "GRANT ALL ON `x\\_{}%`.* TO {}",
+        run.base.replace('_', "\\_"),
+        accounts::TARGET
+    );
+    cluster.on_target(&[&outside]);
+    let mut ended = await_condition(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    if ended.is_ok() {
+        match mode {
+            Mode::Copy => {}
+            Mode::Stream => cluster.runtime.block_on(run.write(|_| 0, Vec::len)),
+            Mode::Kill => write_and_kill(&mut cluster, &mut run),
         }
+        cluster.runtime.block_on(run.mark());
+        ended = await_mark(&cluster);
     }
+    let verdicts = cluster.runtime.block_on(run.verdicts(ended.err()));
+    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
+    cluster.runtime.block_on(run.end());
+    verdicts
+}
 
-    /// Runs all cases one way.
-    pub async fn run(&mut self, mode: Mode, cases: &[Case]) -> Vec<(&'static str, Verdict)> {
-        let mut run = Run::new(self.source, mode, cases).await;
-        if mode == Mode::Copy {
-            run.write(|_| 0, Vec::len).await;
-        }
-        self.submit(&run);
-        // `ddl_partly_outside` renames a table into a schema that is not of the job, which needs rights there.
-        let outside = format!(
-            "GRANT ALL ON `x\\_{}%`.* TO {}",
-            run.schema.base.replace('_', "\\_"),
-            accounts::TARGET
-        );
-        servers().target.run(&[&outside]).await;
-        let started = self.await_state(&run, "streaming").await;
-        let ended = match started {
-            Ok(()) => {
-                match mode {
-                    Mode::Copy => {}
-                    Mode::Stream => run.write(|_| 0, Vec::len).await,
-                    Mode::Kill => self.write_and_kill(&mut run).await,
-                }
-                run.mark().await;
-                self.await_mark(&run).await
-            }
-            stopped => stopped,
-        };
-        let verdicts = run.verdicts(ended.err()).await;
-        self.json(&["purge", mode.word(), "--yes"])
-            .unwrap_or_else(|talk| panic!("purge: {talk}"));
-        run.end().await;
-        verdicts
-    }
-
-    fn json(&self, args: &[&str]) -> Result<Value, String> {
-        tokio::task::block_in_place(|| self.peers.any().json(args))
-    }
-
-    fn submit(&self, run: &Run<'_>) {
-        let mut job = JobFile::new(run.mode.word());
-        job.extra = format!("[[tables]]\nschema = \"/{}.*/\"\n", run.schema.base);
-        let file = guard::folder().join(format!("{}.toml", run.schema.base));
-        let text = accounts::at_server(&job.text(&run.schema, &[]), servers().source, self.source);
-        std::fs::write(&file, text).unwrap();
-        self.json(&["submit", &file.display().to_string()])
-            .unwrap_or_else(|talk| panic!("submit: {talk}"));
-    }
-
-    /// The status; Err: the job came to an end before all was done.
-    fn status(&self, run: &Run<'_>) -> Result<Value, String> {
-        let status = tokio::task::block_in_place(|| self.peers.any().status(run.mode.word())).unwrap_or(Value::Null);
-        match status["state"].as_str() {
-            Some("failed" | "paused" | "stopped") => Err(format!(
-                "the job is {}: {} {}",
-                status["state"], status["reason"], status["errors"][0]["text"]
-            )),
-            _ => Ok(status),
-        }
-    }
-
-    async fn await_state(&self, run: &Run<'_>, state: &str) -> Result<(), String> {
-        self.await_condition(run, &format!("the job is {state}"), async |status| status["state"] == state)
-            .await
-    }
-
-    /// Waits until the row that was written last is on the target: then everything before it is.
-    async fn await_mark(&self, run: &Run<'_>) -> Result<(), String> {
-        let sql = format!("SELECT COUNT(*) FROM {}.mark", run.schema.base);
-        self.await_condition(
-            run,
-            "the last row is on the target and the job has caught up",
-            async |status| status["caught_up"] == true && servers().target.number(&sql).await == 1,
-        )
-        .await
-    }
-
-    async fn await_condition(&self, run: &Run<'_>, what: &str, is_so: impl AsyncFn(&Value) -> bool) -> Result<(), String> {
-        let start = std::time::Instant::now();
-        loop {
-            let status = self.status(run)?;
-            if is_so(&status).await {
-                return Ok(());
-            }
-            if start.elapsed() > LIMIT {
-                return Err(format!("waited {LIMIT:?} for: {what}; last status: {status:#}"));
-            }
-            tokio::time::sleep(wait::pause(start)).await;
-        }
-    }
-
-    /// Half of each case's writes, SIGKILL to the peer of the sink, the other half, SIGKILL to its successor.
-    async fn write_and_kill(&mut self, run: &mut Run<'_>) {
-        run.write(|_| 0, |writes| writes.len() / 2).await;
-        let first = self.kill_sink(run).await;
-        run.write(|writes| writes.len() / 2, Vec::len).await;
-        self.revive(run, first).await;
-        let second = self.kill_sink(run).await;
-        self.revive(run, second).await;
-    }
-
-    /// None: the job came to an end.
-    async fn kill_sink(&mut self, run: &Run<'_>) -> Option<String> {
-        let status = self.status(run).ok()?;
-        let name = status["sink"]["peer"].as_str().expect("a peer runs the sink").to_owned();
-        self.peers.peer_mut(&name).kill();
-        Some(name)
-    }
-
-    /// Waits until another peer runs the sink, then starts the killed one again.
-    async fn revive(&mut self, run: &Run<'_>, killed: Option<String>) {
-        let Some(name) = killed else { return };
-        let is_moved = async |status: &Value| {
-            status["sink"]["peer"].is_string() && status["sink"]["peer"] != name && status["state"] == "streaming"
-        };
-        // An end of the job is told by the wait for the mark.
-        let _ = self.await_condition(run, "another peer runs the sink", is_moved).await;
-        let seed = self.peers.any().run_field("peer");
-        tokio::task::block_in_place(|| self.peers.peer_mut(&name).restart(Some(&seed)));
+/// Returns the job's status, or an error if the job has stopped prematurely.
+fn running_status(cluster: &TestCluster) -> Result<Value, String> {
+    let status = cluster.peers.any().status(&cluster.job.name).unwrap_or(Value::Null);
+    match status["state"].as_str() {
+        Some("failed" | "paused" | "stopped") => Err(format!(
+            "the job is {}: {} {}",
+            status["state"], status["reason"], status["errors"][0]["text"]
+        )),
+        _ => Ok(status),
     }
 }
 
+/// Waits until the row that was written last is on the target: then everything before it is.
+fn await_mark(cluster: &TestCluster) -> Result<(), String> {
+    await_condition(cluster, "the last row is on the target and the job has caught up", |status| {
+        status["caught_up"] == true && cluster.target_number("SELECT COUNT(*) FROM {}.mark") == 1
+    })
+}
+
+fn await_condition(cluster: &TestCluster, what: &str, condition: impl Fn(&Value) -> bool) -> Result<(), String> {
+    let start = std::time::Instant::now();
+    loop {
+        let status = running_status(cluster)?;
+        if condition(&status) {
+            return Ok(());
+        }
+        if start.elapsed() > LIMIT {
+            return Err(format!("waited {LIMIT:?} for: {what}; last status: {status:#}"));
+        }
+        std::thread::sleep(wait::pause(start));
+    }
+}
+
+/// Half of each case's writes, SIGKILL to the peer of the sink, the other half, SIGKILL to its successor.
+fn write_and_kill(cluster: &mut TestCluster, run: &mut Run<'_>) {
+    cluster.runtime.block_on(run.write(|_| 0, |writes| writes.len() / 2));
+    let first = kill_sink(cluster);
+    cluster.runtime.block_on(run.write(|writes| writes.len() / 2, Vec::len));
+    revive(cluster, first);
+    let second = kill_sink(cluster);
+    revive(cluster, second);
+}
+
+/// Returns the name of the killed peer, or `None` if the job has stopped.
+fn kill_sink(cluster: &mut TestCluster) -> Option<String> {
+    let status = running_status(cluster).ok()?;
+    let name = status["sink"]["peer"].as_str().expect("a peer runs the sink").to_owned();
+    cluster.peers.peer_mut(&name).kill();
+    Some(name)
+}
+
+/// Waits until another peer runs the sink, then starts the killed one again.
+fn revive(cluster: &mut TestCluster, killed: Option<String>) {
+    let Some(name) = killed else { return };
+    // If the job has stopped, `await_mark` reports it.
+    let _ = await_condition(cluster, "another peer runs the sink", |status| {
+        status["sink"]["peer"].is_string() && status["sink"]["peer"] != name && status["state"] == "streaming"
+    });
+    let seed = cluster.peers.any().run_field("peer");
+    cluster.peers.peer_mut(&name).restart(Some(&seed));
+}
+
 impl<'a> Run<'a> {
-    /// Schemas and tables of all cases, and the table of the last row.
-    async fn new(source: Server, mode: Mode, cases: &'a [Case]) -> Self {
-        let schema = TestSchema::new(&format!("f{}", mode.word())).await;
-        let mark = [
-            format!("CREATE DATABASE IF NOT EXISTS {}", schema.base),
-            format!("CREATE TABLE {}.mark (id INT PRIMARY KEY)", schema.base),
-        ];
-        source.run(&mark.each_ref().map(String::as_str)).await;
+    /// Creates the schemas and tables of all cases.
+    async fn new(source: Server, base: String, mode: Mode, cases: &'a [Case]) -> Self {
         let mut run = Self {
             source,
             mode,
             cases,
-            schema,
+            base,
             sessions: Sessions::default(),
             failed: HashMap::new(),
         };
@@ -209,7 +165,7 @@ impl<'a> Run<'a> {
     }
 
     fn schema_of(&self, case: &Case) -> String {
-        format!("{}_{}", self.schema.base, case.name)
+        format!("{}_{}", self.base, case.name)
     }
 
     /// Writes a part of each case.
@@ -237,7 +193,7 @@ impl<'a> Run<'a> {
 
     async fn mark(&mut self) {
         self.sessions.close().await;
-        let sql = format!("INSERT INTO {}.mark VALUES (1)", self.schema.base);
+        let sql = format!("INSERT INTO {}.mark VALUES (1)", self.base);
         self.source.run(&[&sql]).await;
     }
 
@@ -274,7 +230,7 @@ impl<'a> Run<'a> {
         // Cases make schemas of their own, too.
         let sql = format!(
             "SELECT schema_name FROM information_schema.schemata WHERE schema_name LIKE '%{}\\_%' AND schema_name NOT LIKE '%\\_meta%'",
-            self.schema.base
+            self.base
         );
         let drop_on = async |server: Server| {
             let mut conn = server.conn().await;

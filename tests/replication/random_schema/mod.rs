@@ -14,11 +14,8 @@ use mysql_async::prelude::Queryable;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
+use support::cluster::TestCluster;
 use support::compare;
-use support::guard;
-use support::job::JobFile;
-use support::peers::PeerGroup;
-use support::schema::TestSchema;
 use support::servers::servers;
 use table::Table;
 
@@ -89,13 +86,13 @@ async fn create(conn: &mut Conn, count: usize, random: &mut StdRng) -> Vec<Table
 }
 
 /// Waits until the job streams and, when `mark` is told, until that row is on the target.
-async fn await_target(peers: &PeerGroup, job: &str, mark: Option<&str>) -> Result<(), String> {
+fn await_target(cluster: &TestCluster, mark: Option<&str>) -> Result<(), String> {
     let start = Instant::now();
     loop {
-        let status = tokio::task::block_in_place(|| peers.any().status(job)).unwrap_or(Value::Null);
+        let status = cluster.peers.any().status(&cluster.job.name).unwrap_or(Value::Null);
         let is_here = match mark {
             None => true,
-            Some(sql) => servers().target.number(sql).await == 1,
+            Some(sql) => cluster.target_number(sql) == 1,
         };
         if status["state"] == "streaming" && is_here {
             return Ok(());
@@ -107,39 +104,34 @@ async fn await_target(peers: &PeerGroup, job: &str, mark: Option<&str>) -> Resul
                 status["state"], status["reason"], status["errors"]
             ));
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        std::thread::sleep(support::wait::pause(start));
     }
 }
 
 /// One job over new tables; what differs at its end.
-async fn round(peers: &PeerGroup, count: usize, seed: u64) -> Vec<String> {
+fn round(count: usize, seed: u64) -> Vec<String> {
     let mut random = StdRng::seed_from_u64(seed);
-    let schema = TestSchema::new("random").await;
-    let mut conn = servers().source.conn().await;
-    conn.query_drop(format!("USE {}", schema.base)).await.unwrap();
-    conn.query_drop(SESSION).await.unwrap();
-    conn.query_drop("CREATE TABLE mark (id INT PRIMARY KEY)").await.unwrap();
-    let tables = create(&mut conn, count, &mut random).await;
+    let mut cluster = TestCluster::builder("random").one_peer().build();
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
+    let runtime = &cluster.runtime;
+    let mut conn = runtime.block_on(cluster.source.conn());
+    for sql in ["USE {}", SESSION, "CREATE TABLE mark (id INT PRIMARY KEY)"] {
+        runtime.block_on(conn.query_drop(cluster.expand(sql))).unwrap();
+    }
+    let tables = runtime.block_on(create(&mut conn, count, &mut random));
     let mut written = Written::default();
-    write(&mut conn, &tables, &mut random, &mut written).await;
+    runtime.block_on(write(&mut conn, &tables, &mut random, &mut written));
 
-    let name = format!("random-{seed}");
-    let mut job = JobFile::new(&name);
-    (job.source_site, job.sink_site) = (None, None);
-    job.extra = format!("[[tables]]\nschema = \"{}\"\n", schema.base);
-    let file = guard::folder().join(format!("{}.toml", schema.base));
-    std::fs::write(&file, job.text(&schema, &[])).unwrap();
-    let act = |args: &[&str]| tokio::task::block_in_place(|| peers.any().json(args)).unwrap();
-    act(&["submit", &file.display().to_string()]);
-    let mut ended = await_target(peers, &name, None).await;
+    cluster.submit();
+    let mut ended = await_target(&cluster, None);
     if ended.is_ok() {
-        write(&mut conn, &tables, &mut random, &mut written).await;
-        conn.query_drop("INSERT INTO mark VALUES (1)").await.unwrap();
-        let mark = format!("SELECT COUNT(*) FROM {}.mark", schema.base);
-        ended = await_target(peers, &name, Some(&mark)).await;
+        runtime.block_on(write(&mut conn, &tables, &mut random, &mut written));
+        runtime.block_on(conn.query_drop("INSERT INTO mark VALUES (1)")).unwrap();
+        ended = await_target(&cluster, Some("SELECT COUNT(*) FROM {}.mark"));
     }
     let mut wrong: Vec<String> = ended.err().into_iter().collect();
-    if let Some(difference) = compare::schema_difference(&servers().source, &servers().target, &schema.base).await {
+    let comparison = compare::schema_difference(&cluster.source, &servers().target, &cluster.schema.base);
+    if let Some(difference) = runtime.block_on(comparison) {
         wrong.push(difference);
         let is_named = |table: &&Table| {
             wrong
@@ -149,8 +141,8 @@ async fn round(peers: &PeerGroup, count: usize, seed: u64) -> Vec<String> {
         let definitions: Vec<String> = tables.iter().filter(is_named).map(Table::definition).collect();
         wrong.extend(definitions);
     }
-    act(&["purge", &name, "--yes"]);
-    conn.disconnect().await.unwrap();
+    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
+    runtime.block_on(conn.disconnect()).unwrap();
     assert!(
         written.done > written.refused,
         "{} statements ran, {} were refused",
@@ -164,17 +156,15 @@ async fn round(peers: &PeerGroup, count: usize, seed: u64) -> Vec<String> {
     wrong
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "needs MySQL"]
-async fn random_tables_and_rows_are_replicated_exactly() {
+fn random_tables_and_rows_are_replicated_exactly() {
     let mut left = usize::try_from(number("RANDOM_SCHEMA_TABLES").unwrap_or(200)).unwrap();
     let mut seed = number("RANDOM_SCHEMA_SEED").unwrap_or(1);
     println!("RANDOM_SCHEMA_SEED={seed}");
-    let mut peers = PeerGroup::new("random");
-    tokio::task::block_in_place(|| peers.add("one", "dc1", &[]));
     while left > 0 {
         let count = left.min(TABLES_PER_JOB);
-        let wrong = round(&peers, count, seed).await;
+        let wrong = round(count, seed);
         assert!(
             wrong.is_empty(),
             "RANDOM_SCHEMA_SEED={seed} RANDOM_SCHEMA_TABLES={count}\n{}",

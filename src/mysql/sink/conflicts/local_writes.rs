@@ -80,7 +80,7 @@ impl LocalWrites {
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
             .await?
-            .with_marks_of(&sink.meta_schema)
+            .with_origin_schema(&sink.meta_schema)
             .observing();
         let journal = Journal {
             versions: RowVersions::new(job.spill.clone()),
@@ -239,22 +239,15 @@ pub(crate) fn lock_statements(
     }
     net.retain(|_, (first, last)| first.is_whole && first.before == *last);
     let keys: Vec<_> = net.into_iter().map(|((table, _), (first, _))| (table, first)).collect();
-    locks(&keys, tables, limits, RowCheck::Image)
+    lock_keys(&keys, tables, limits, RowCheck::Image)
 }
 
 /// Returns statements that lock the given keys. Each key is paired with its first change. The statements fail if a row is
 /// unexpectedly missing or present.
+///
+/// `keys` must be sorted by table. A missing row is locked by inserting and deleting it, because a gap lock would block inserts
+/// by other sessions.
 pub(crate) fn lock_keys(
-    keys: &[(SchemaId, KeyChange)],
-    tables: &TargetTables,
-    limits: StatementLimits,
-) -> Result<Vec<CheckedStatement>, Error> {
-    locks(keys, tables, limits, RowCheck::Key)
-}
-
-/// Returns the statements that lock `keys`, which are sorted by table. A missing row is locked by inserting and deleting it,
-/// because a gap lock would block inserts by other sessions.
-fn locks(
     keys: &[(SchemaId, KeyChange)],
     tables: &TargetTables,
     limits: StatementLimits,

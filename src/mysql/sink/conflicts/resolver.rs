@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::core::apply::bisector::Bisector;
 use crate::core::apply::concurrent::KeyChange;
-use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT};
+use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck};
 use crate::core::apply::group::Group;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
@@ -249,7 +249,7 @@ impl<'a> ConflictResolver<'a> {
             if outcome.is_ok() || !conflicts.is_empty() {
                 outcome = match self.decide(conflicts, transaction, outcome).await {
                     Ok(decided) => self
-                        .commit_decided(decided, transaction, next.clone(), commit_us)
+                        .commit_resolved(decided, transaction, next.clone(), commit_us)
                         .await
                         .map(drop),
                     Err(error) => Err(error),
@@ -345,7 +345,7 @@ impl<'a> ConflictResolver<'a> {
             let is_as_expected = match &keys[batch] {
                 [(table, first)] => self.row_writer(*table)?.lock(*table, first).await?,
                 batch => {
-                    let statements = lock_keys(batch, self.tables, self.committer.session().limits())?;
+                    let statements = lock_keys(batch, self.tables, self.committer.session().limits(), RowCheck::Key)?;
                     self.try_batch(&statements).await?
                 }
             };
@@ -384,11 +384,11 @@ impl<'a> ConflictResolver<'a> {
                 None => {}
             }
         }
-        self.record_early(part, conflicts).await
+        self.flush_conflict_records(part, conflicts).await
     }
 
     /// Writes conflict records before the commit if a transaction has too many resolved conflicts to keep in memory.
-    async fn record_early(&mut self, part: &TxnPart, conflicts: &mut RowConflicts) -> Result<(), Error> {
+    async fn flush_conflict_records(&mut self, part: &TxnPart, conflicts: &mut RowConflicts) -> Result<(), Error> {
         if conflicts.is_paused || (conflicts.kept.len() as u64) < CONFLICTS_KEPT / 2 {
             return Ok(());
         }
@@ -474,12 +474,12 @@ impl<'a> ConflictResolver<'a> {
         }
         self.committer.session().rollback().await?;
         let next = self.committer.committed().next();
-        self.commit_decided(conflicts, transaction, next, 0).await?;
+        self.commit_resolved(conflicts, transaction, next, 0).await?;
         Err(reported)
     }
 
     /// Writes the records of the resolved conflicts, and commits. After an error the transaction may be open.
-    pub(crate) async fn commit_decided(
+    pub(crate) async fn commit_resolved(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,

@@ -375,13 +375,7 @@ impl RowWriter<'_> {
     }
 
     fn savepoint(&self, sql: &str) -> CheckedStatement {
-        CheckedStatement {
-            sql: sql.into(),
-            expected: 0,
-            table: std::sync::Arc::clone(self.sql.table()),
-            operation: "savepoint",
-            key: None,
-        }
+        CheckedStatement::new(sql.into(), 0, self.sql.table(), "savepoint")
     }
 
     fn has_key(&self) -> bool {

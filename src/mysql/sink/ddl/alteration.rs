@@ -8,7 +8,7 @@ use crate::core::ddl::rewrite::{self, ColumnChanges};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
-use crate::core::stream::progress::OldRows;
+use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
 use crate::core::table::definition::without_counter;
 use crate::core::table::difference::{self, ColumnOutcome};
@@ -40,7 +40,7 @@ pub(super) struct Alteration {
     /// `None` if the target's table stays as it is.
     pub statement: Option<TargetStatement>,
     /// Set if the table is copied again afterwards.
-    pub copy: Option<OldRows>,
+    pub copy: Option<ExistingRowsAction>,
 }
 
 /// What is known about earlier attempts at the same statement.
@@ -112,17 +112,17 @@ pub(super) async fn plan(
         info!(table = %before.name, reason = %Redactable::sensitive(reason), "the table will be copied again");
         if !before.is_archive() || before.state.is_staged {
             return Ok(Alteration {
-                copy: Some(OldRows::Dropped),
+                copy: Some(ExistingRowsAction::Dropped),
                 ..unchanged(change.after)
             });
         }
         change.require_mergeable(at, step, before)?;
-        copy = Some(OldRows::Merged);
+        copy = Some(ExistingRowsAction::Merged);
     }
     let statement = match change.statement(session, at, step, before, &others, earlier).await {
         Err(error) if may_copy_instead(session, at, step, &error).await? => {
             return Ok(Alteration {
-                copy: Some(OldRows::Dropped),
+                copy: Some(ExistingRowsAction::Dropped),
                 ..unchanged(change.after)
             });
         }
@@ -191,7 +191,7 @@ async fn other_shards(session: &mut Session, at: &DdlContext, table: &TableSchem
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
     Ok(others
         .into_iter()
-        .map(|other| (other.who, other.table.live_on_target().into_owned()))
+        .map(|other| (other.who, other.table.live_target_definition().into_owned()))
         .collect())
 }
 

@@ -207,7 +207,7 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), clauses.join(", "));
         while let Err(error) = ddl_session::statement(&mut session, sql.as_bytes()).await {
             if is_exclusive || !error.is_lock_conflict() {
-                return Err(explained(error, &table.name, sql));
+                return Err(with_context(error, &table.name, sql));
             }
             warn!(table = %table.name, %error, "the index build is waiting for another session's lock on the table");
             tokio::time::sleep(LOCK_DELAY).await;
@@ -221,7 +221,7 @@ fn needs_exclusive_lock(error: &Error) -> bool {
     error.server_code().is_some_and(|code| ONLINE_DDL_ERRORS.contains(&code))
 }
 
-fn explained(error: Error, table: &TableName, sql: String) -> Error {
+fn with_context(error: Error, table: &TableName, sql: String) -> Error {
     if error.disposition() != Disposition::Fatal || needs_exclusive_lock(&error) {
         return error;
     }

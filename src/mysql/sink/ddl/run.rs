@@ -168,7 +168,7 @@ impl DdlRun {
     /// Plans the steps, and determines whether an earlier owner has already run them. Does not change the job's tables.
     pub(crate) async fn plan(&mut self) -> Result<(), Error> {
         let planned = Box::pin(self.plan_steps()).await;
-        planned.map_err(|error| explained(&self.at.ddl, error))
+        planned.map_err(|error| with_context(&self.at.ddl, error))
     }
 
     async fn plan_steps(&mut self) -> Result<(), Error> {
@@ -241,7 +241,7 @@ impl DdlRun {
             plan: std::mem::take(&mut self.plan),
             is_refused: &mut self.is_refused,
         };
-        steps.run().await.map_err(|error| explained(&self.at.ddl, error))
+        steps.run().await.map_err(|error| with_context(&self.at.ddl, error))
     }
 
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
@@ -379,7 +379,7 @@ async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -
 }
 
 /// Converts the target's refusal of a statement into an error that includes both the statement and the server's message.
-fn explained(ddl: &Ddl, error: Error) -> Error {
+fn with_context(ddl: &Ddl, error: Error) -> Error {
     match error {
         Error::Server { code, ref message, .. } if error.disposition() == Disposition::Fatal => Error::DdlFailed {
             gtid: ddl.gtid.to_string(),

@@ -13,7 +13,7 @@ use tracing::info;
 
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
-use crate::core::stream::progress::{CopyRow, OldRows};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::definition::without_counter;
@@ -98,7 +98,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
-            Some(known) => copied_again(by, known, &after, committer).await,
+            Some(known) => prepare_recopy(by, known, &after, committer).await,
             None => initial_copy_row(by, &after, &mut present, committer, registry).await,
         };
         copy.push(row?);
@@ -150,7 +150,7 @@ async fn initial_copy_row(
 
 /// Returns the copy progress row for a table that already contains rows from this job. If the table's earlier copy is complete,
 /// `by` is marked so that the new copy uses a staging table.
-async fn copied_again(
+async fn prepare_recopy(
     by: &mut Replacement,
     known: &TableSchema,
     tables: &[TableSchema],
@@ -171,7 +171,7 @@ async fn copied_again(
     let is_fit = table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
     // If a user has extended the target table, the table keeps its definition. If it is unchanged since the job created it, it
     // gets the job's current definition.
-    let before = known.live_on_target();
+    let before = known.live_target_definition();
     let has_other_definition =
         before.columns != table.columns || without_counter(&before.create_sql) != without_counter(&table.create_sql);
     let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
@@ -180,13 +180,13 @@ async fn copied_again(
         .is_some_and(|found| !compatibility::is_wider(&before.columns, found));
     let is_archive = known.is_archive() && by.table.is_archive();
     let old_rows = if is_archive && is_fit && table.key.is_some() {
-        OldRows::Merged
+        ExistingRowsAction::Merged
     } else if is_archive {
         return Err(archive_loss_error(known));
     } else if !is_fit || known.state.is_staged || has_other_definition && is_as_made {
-        OldRows::Dropped
+        ExistingRowsAction::Dropped
     } else {
-        OldRows::Emptied
+        ExistingRowsAction::Emptied
     };
     // Missing indexes are built once all rows are copied, unless the table is recreated first.
     let copy = &committer.committed().get().copy;
@@ -195,7 +195,7 @@ async fn copied_again(
     by.table.state.is_staged = old_rows.needs_clearing() && (is_complete || known.state.is_staged);
     Ok(CopyRow {
         old_rows,
-        lacks_indexes: lacks_indexes && old_rows != OldRows::Dropped,
+        lacks_indexes: lacks_indexes && old_rows != ExistingRowsAction::Dropped,
         ..row_of(by)
     })
 }
@@ -232,11 +232,11 @@ pub(crate) async fn clear_tables(
         registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
-            _ if is_staged && (row.old_rows == OldRows::Dropped || !is_usable(&table, committer).await?) => {
+            _ if is_staged && (row.old_rows == ExistingRowsAction::Dropped || !is_usable(&table, committer).await?) => {
                 recreate(row, committer).await?;
                 false
             }
-            OldRows::Dropped => {
+            ExistingRowsAction::Dropped => {
                 recreate(row, committer).await?;
                 !deferred_indexes(&table, row.rows_estimate).is_empty()
             }
@@ -247,12 +247,12 @@ pub(crate) async fn clear_tables(
         next.copied = Some((
             *at,
             CopyRow {
-                old_rows: OldRows::None,
+                old_rows: ExistingRowsAction::None,
                 lacks_indexes,
                 ..row.clone()
             },
         ));
-        committer.commit_emptied(next).await?;
+        committer.commit_after_clearing(next).await?;
         info!(table = %row.table, how = ?row.old_rows, "the target table is ready for the copy");
         cleared.push(row);
     }
@@ -262,7 +262,7 @@ pub(crate) async fn clear_tables(
             .map(|row| Ok(committer.committed().named(&row.table)?.0))
             .collect::<Result<Vec<_>, Error>>()?;
         TableManager::new(committer, registry).refresh_tables(&changed).await?;
-        let remade = cleared.into_iter().filter(|row| row.old_rows == OldRows::Dropped);
+        let remade = cleared.into_iter().filter(|row| row.old_rows == ExistingRowsAction::Dropped);
         let remade: Vec<TableName> = remade.map(|row| row.table.clone()).collect();
         drop_plain_indexes(&remade, committer).await?;
     }
@@ -292,7 +292,7 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
     let session = committer.session().session();
     ddl_session::relax_checks(session).await?;
     if table.state.is_staged {
-        staging::create(session, &meta, &table, row.old_rows == OldRows::Emptied, &present).await?;
+        staging::create(session, &meta, &table, row.old_rows == ExistingRowsAction::Emptied, &present).await?;
     } else {
         create::drop_table(session, &meta, table.target_name()).await?;
         create::create_table(session, &table.on_target(), &present).await?;

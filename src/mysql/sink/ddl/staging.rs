@@ -26,7 +26,7 @@ pub(super) async fn create(
     keeps_form: bool,
     present: &[TableSchema],
 ) -> Result<(), Error> {
-    let mut wanted = table.live_on_target().into_owned();
+    let mut wanted = table.live_target_definition().into_owned();
     let staging = staging_name(&wanted.name);
     create::drop_table(session, meta, &staging).await?;
     if table_exists(session, &wanted.name).await? {
@@ -100,7 +100,7 @@ pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName
 
 /// Drops the staging table of a table that leaves the job but stays on the target, and restores the live table's constraints.
 pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
-    let table = table.live_on_target();
+    let table = table.live_target_definition();
     abandon(session, meta, &table.name).await?;
     let Some(live) = inspect::create_sql(session, &table.name).await? else {
         return Ok(());

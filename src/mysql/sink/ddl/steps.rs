@@ -10,7 +10,7 @@ use crate::core::disposition::Disposition;
 use crate::core::scope::selector::RowMapping;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::catalog::CatalogChange;
-use crate::core::stream::progress::OldRows;
+use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::mapping::staging_name;
@@ -117,7 +117,7 @@ impl Steps<'_> {
         if let Some(statement) = &statement {
             match self.execute(&before, statement).await {
                 Err(error) if alteration::may_copy_instead(self.session, self.at, step, &error).await? => {
-                    copy = Some(OldRows::Dropped)
+                    copy = Some(ExistingRowsAction::Dropped)
                 }
                 Err(error) => return Err(error),
                 Ok(()) if self.at.ddl.indexed_table().is_some() && !before.state.is_replayed => {
@@ -150,8 +150,16 @@ impl Steps<'_> {
         let is_half_copied = self.at.outcome.copy(name).is_some_and(|row| !row.is_done && row.rows > 0);
         if self.applies() && copy.is_none() && is_half_copied && key_differs(&before, &after) {
             self.at.require_sole_writer(self.session, &before).await?;
-            let keeps_rows = self.at.outcome.copy(name).is_some_and(|row| row.old_rows == OldRows::Merged);
-            copy = Some(if keeps_rows { OldRows::Merged } else { OldRows::Emptied });
+            let keeps_rows = self
+                .at
+                .outcome
+                .copy(name)
+                .is_some_and(|row| row.old_rows == ExistingRowsAction::Merged);
+            copy = Some(if keeps_rows {
+                ExistingRowsAction::Merged
+            } else {
+                ExistingRowsAction::Emptied
+            });
         }
         if after.columns != before.columns {
             warn_zoned_columns(&after);
@@ -184,7 +192,7 @@ impl Steps<'_> {
             table.state.is_replayed = true;
             table
         } else {
-            let table = self.shadow_created(name, like).await?;
+            let table = self.create_in_shadow(name, like).await?;
             let mut table = self.at.completed(table, &[])?;
             table.state.implicit_indexes = like
                 .and_then(|model| self.at.outcome.table(model))
@@ -204,7 +212,7 @@ impl Steps<'_> {
         Ok(())
     }
 
-    async fn shadow_created(&mut self, name: &TableName, like: Option<&TableName>) -> Result<TableSchema, Error> {
+    async fn create_in_shadow(&mut self, name: &TableName, like: Option<&TableName>) -> Result<TableSchema, Error> {
         let model = like.map(|model| self.at.known(model)).transpose()?;
         let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
         let created = shadows.created(name, model, &self.at.ddl).await;
@@ -250,9 +258,9 @@ impl Steps<'_> {
                         .at
                         .archive_risk_error(known, &format!("the target table has {}", differences.join(", "))));
                 }
-                OldRows::Merged
+                ExistingRowsAction::Merged
             }
-            Some(_) => OldRows::Dropped,
+            Some(_) => ExistingRowsAction::Dropped,
             None => {
                 let others = self.at.other_writers(self.session, name, target).await?;
                 shared::check(&by.table, &others)?;
@@ -260,7 +268,7 @@ impl Steps<'_> {
                     self.free_name(target, by.table.schema_collation.clone()).await?;
                 }
                 self.ensure(&by.table).await?;
-                OldRows::None
+                ExistingRowsAction::None
             }
         };
         self.at.outcome.replace(by, old_rows);
@@ -282,9 +290,9 @@ impl Steps<'_> {
                     return Err(self.at.archive_risk_error(table, "the table has no key"));
                 }
                 let old_rows = if table.is_archive() {
-                    OldRows::Merged
+                    ExistingRowsAction::Merged
                 } else {
-                    OldRows::Emptied
+                    ExistingRowsAction::Emptied
                 };
                 self.at.outcome.schedule_recopy(name, old_rows);
             }
@@ -300,7 +308,7 @@ impl Steps<'_> {
         if self.applies() && !self.plan.is_renamed {
             let mut departures = BTreeMap::new();
             for (from, _) in moved.iter().filter(|(_, to)| to.is_none()) {
-                departures.insert(from, self.leave_job(from, &name_after(from, pairs), &after).await?);
+                departures.insert(from, self.release_table(from, &name_after(from, pairs), &after).await?);
             }
             let mut renames = Vec::new();
             for (from, to) in mapped::renames(self.at, pairs, moved, &departures) {
@@ -345,9 +353,9 @@ impl Steps<'_> {
     /// Prepares a table that leaves the job through a rename, and returns its new target name, which is an unused name in its
     /// current schema. The table's constraints are dropped, because they could block the job's tables and the job will not see a
     /// later `DROP TABLE` for this table.
-    async fn leave_job(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
+    async fn release_table(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
         self.abandon_staging(name).await?;
-        let table = self.at.known(name)?.live_on_target().into_owned();
+        let table = self.at.known(name)?.live_target_definition().into_owned();
         let live = inspect::create_sql(self.session, &table.name).await?.unwrap_or_default();
         staging::release_constraints(self.session, &table, &live).await?;
         let stem: String = new.table.chars().take(50).collect();
@@ -454,7 +462,7 @@ impl Steps<'_> {
     /// That stops the job only if the ghost table later replaces the original table.
     async fn note(&mut self, change: &CatalogChange) -> Result<(), Error> {
         let definition = match change {
-            CatalogChange::GhostCreated { ghost, like, .. } => ignore_refusal(self.shadow_created(ghost, like.as_ref()).await)?,
+            CatalogChange::GhostCreated { ghost, like, .. } => ignore_refusal(self.create_in_shadow(ghost, like.as_ref()).await)?,
             CatalogChange::GhostAltered { ghost } if let Some(before) = self.at.outcome.catalog().ghost(ghost) => {
                 let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
                 let after = shadows.after(&before.definition, &self.at.ddl).await;

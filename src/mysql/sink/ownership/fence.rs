@@ -98,7 +98,7 @@ async fn acquire_error(session: &mut Session, meta: &Meta, request: &AcquireRequ
 }
 
 /// Returns how many consecutive previous owners died right after taking the job.
-pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
+pub(crate) async fn crash_count(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
     let sql = format!(
         "SELECT consecutive_crashes FROM {} WHERE {}",
         meta.table("fence"),
@@ -147,17 +147,17 @@ async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> R
         quote::text(&request.cluster_id.0),
         quote::text(&request.instance.0),
     );
-    bump_with(session, meta, &request.job, &sql).await
+    bump_killing_blockers(session, meta, &request.job, &sql).await
 }
 
 /// Bumps the epoch. If the row is locked, kills the registered sessions that may hold the lock and retries. Returns the new
 /// epoch; `None` if no row matches.
-async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
+async fn bump_killing_blockers(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
     let mut tries = 0;
     loop {
         tries += 1;
         session.execute("BEGIN").await?;
-        let outcome = bump_both(session, meta, job, sql).await;
+        let outcome = bump_fence_and_progress(session, meta, job, sql).await;
         if matches!(outcome, Ok(Some(_))) {
             session.execute("COMMIT").await?;
             return outcome;
@@ -175,7 +175,7 @@ async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
 
 /// Issues a new epoch and also writes it to the progress row, where every commit checks it. The write waits for any running
 /// commit to finish.
-async fn bump_both(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
+async fn bump_fence_and_progress(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
     if session.execute(sql).await? != 1 {
         return Ok(None);
     }
@@ -279,7 +279,7 @@ pub(super) async fn replace_owner(
         "UPDATE {} SET epoch = LAST_INSERT_ID(epoch + 1), {values}, acquired_at = NOW(6) WHERE {rows}",
         meta.table("fence")
     );
-    let bumped = bump_with(session, meta, job, &sql).await?;
+    let bumped = bump_killing_blockers(session, meta, job, &sql).await?;
     let epoch = bumped.ok_or_else(|| session.unexpected("a different fence row", "the row read a moment ago"))?;
     kill_older(session, meta, job, epoch, KillWait::UntilGone).await?;
     Ok(epoch)

@@ -11,7 +11,7 @@ use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::transaction_set::{PositionError, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
@@ -164,17 +164,22 @@ pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId)
 }
 
 /// The value of `copy.existing_rows`.
-fn format_old_rows(old_rows: OldRows) -> &'static str {
+fn format_old_rows(old_rows: ExistingRowsAction) -> &'static str {
     match old_rows {
-        OldRows::None => "none",
-        OldRows::Emptied => "truncate",
-        OldRows::Dropped => "drop",
-        OldRows::Merged | OldRows::Published => "merge",
+        ExistingRowsAction::None => "none",
+        ExistingRowsAction::Emptied => "truncate",
+        ExistingRowsAction::Dropped => "drop",
+        ExistingRowsAction::Merged | ExistingRowsAction::Published => "merge",
     }
 }
 
-fn parse_old_rows(text: &str) -> Option<OldRows> {
-    let all = [OldRows::None, OldRows::Emptied, OldRows::Dropped, OldRows::Merged];
+fn parse_old_rows(text: &str) -> Option<ExistingRowsAction> {
+    let all = [
+        ExistingRowsAction::None,
+        ExistingRowsAction::Emptied,
+        ExistingRowsAction::Dropped,
+        ExistingRowsAction::Merged,
+    ];
     all.into_iter().find(|old_rows| format_old_rows(*old_rows) == text)
 }
 
@@ -314,7 +319,12 @@ mod tests {
 
     #[test]
     fn old_rows_mode_round_trips() {
-        for known in [OldRows::None, OldRows::Emptied, OldRows::Dropped, OldRows::Merged] {
+        for known in [
+            ExistingRowsAction::None,
+            ExistingRowsAction::Emptied,
+            ExistingRowsAction::Dropped,
+            ExistingRowsAction::Merged,
+        ] {
             assert_eq!(parse_old_rows(format_old_rows(known)), Some(known));
         }
         assert_eq!(parse_old_rows("other"), None);

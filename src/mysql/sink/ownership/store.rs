@@ -209,7 +209,7 @@ impl OwnershipStore for Ownership {
         Ok(TargetInspection { executed, list })
     }
 
-    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Error> {
+    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(Vec::new());
         };

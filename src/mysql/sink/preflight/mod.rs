@@ -10,6 +10,8 @@ mod target_tables;
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{CheckReport, CheckRequest, SourceFacts};
@@ -142,9 +144,7 @@ async fn target_details(
     findings.extend(target_server::check_durability(session).await?);
     findings.extend(target_server::check_own_binlog(session).await?);
     findings.push(target_server::check_replica(session, grants).await?);
-    let mut schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
-    schemas.sort_unstable();
-    schemas.dedup();
+    let schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).sorted().dedup().collect();
     findings.extend(target_server::check_events(session, &schemas, grants).await?);
     Ok(())
 }

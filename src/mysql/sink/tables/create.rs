@@ -9,7 +9,7 @@ use tracing::warn;
 use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
 use crate::core::row::auto_increment::{next_value, with_next_value};
-use crate::core::stream::progress::OldRows;
+use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::table::definition::{self, without_counter};
 use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -63,19 +63,23 @@ pub(crate) async fn ensure(
     Ok(false)
 }
 
-/// Returns how a table's existing rows are handled before its copy. Returns `OldRows::None` if the table is missing or if the job
-/// does not allow existing rows. An empty table also gives `OldRows::None`, unless the job is configured to drop existing tables.
-pub(crate) async fn old_rows(session: &mut Session, table: &TableSchema, existing: ExistingTable) -> Result<OldRows, Error> {
+/// Returns how a table's existing rows are handled before its copy. Returns `ExistingRowsAction::None` if the table is missing or if the job
+/// does not allow existing rows. An empty table also gives `ExistingRowsAction::None`, unless the job is configured to drop existing tables.
+pub(crate) async fn old_rows(
+    session: &mut Session,
+    table: &TableSchema,
+    existing: ExistingTable,
+) -> Result<ExistingRowsAction, Error> {
     let name = &table.name;
     if existing == ExistingTable::Empty || !table_exists(session, name).await? {
-        return Ok(OldRows::None);
+        return Ok(ExistingRowsAction::None);
     }
     if existing == ExistingTable::Drop {
-        return Ok(OldRows::Dropped);
+        return Ok(ExistingRowsAction::Dropped);
     }
     let found: Option<u32> = session.first(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await?;
     match existing {
-        _ if found.is_none() => Ok(OldRows::None),
+        _ if found.is_none() => Ok(ExistingRowsAction::None),
         ExistingTable::Merge if table.key.is_none() => Err(Error::Unsuitable {
             object: format!("table {name} on the target"),
             found: "existing rows and no key to match them with the source's rows".into(),
@@ -85,8 +89,8 @@ pub(crate) async fn old_rows(session: &mut Session, table: &TableSchema, existin
                 quote::table(name)
             ),
         }),
-        ExistingTable::Merge => Ok(OldRows::Merged),
-        _ => Ok(OldRows::Emptied),
+        ExistingTable::Merge => Ok(ExistingRowsAction::Merged),
+        _ => Ok(ExistingRowsAction::Emptied),
     }
 }
 

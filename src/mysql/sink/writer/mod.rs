@@ -8,7 +8,7 @@ use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::row::change::{Change, Row};
 use crate::core::stream::item::{Chunk, TxnPart};
-use crate::core::stream::progress::OldRows;
+use crate::core::stream::progress::ExistingRowsAction;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState, ReplayedRows, SourceTransaction, is_row_error};
@@ -68,8 +68,8 @@ impl<'a> TransactionWriter<'a> {
         let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.committer.session().limits();
         let removing = match self.committer.committed().old_rows(chunk) {
-            OldRows::Merged | OldRows::Published => sql.delete_existing(chunk.rows.iter(), limits)?,
-            OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
+            ExistingRowsAction::Merged | ExistingRowsAction::Published => sql.delete_existing(chunk.rows.iter(), limits)?,
+            ExistingRowsAction::None | ExistingRowsAction::Emptied | ExistingRowsAction::Dropped => Vec::new(),
         };
         let inserting = self
             .tables

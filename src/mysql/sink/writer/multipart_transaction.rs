@@ -123,7 +123,7 @@ impl<'a> MultipartTransaction<'a> {
         let committed = self
             .writer
             .resolver()
-            .commit_decided(conflicts, transaction, next, last.commit_us)
+            .commit_resolved(conflicts, transaction, next, last.commit_us)
             .await;
         match committed {
             Ok(seq) => Ok(seq),

@@ -182,7 +182,7 @@ impl Assembler {
             }
             Mark::None => {
                 let filler = if self.is_at_boundary() {
-                    self.marks.filler(event)
+                    self.marks.padding(event)
                 } else {
                     None
                 };

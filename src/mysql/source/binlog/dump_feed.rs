@@ -49,7 +49,6 @@ pub(crate) enum FeedItem {
     End,
 }
 
-#[derive(Debug)]
 pub(crate) struct DumpFeed {
     raw: BytesMut,
     /// Payload of the packets taken from `raw`, without their headers: one event, or part of one.

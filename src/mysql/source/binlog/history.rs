@@ -136,7 +136,7 @@ impl LoggedHistory<'_> {
             } else if let Mark::Begin(head) = mark {
                 found =
                     (head.gtid == *gtid).then(|| Some(head.commit_us).filter(|_| head.has_original_time || self.is_own(gtid)));
-            } else if let Some((_, created_us)) = marks.filler(&event) {
+            } else if let Some((_, created_us)) = marks.padding(&event) {
                 return Ok(LoggedTransaction {
                     commit_us: Some(created_us),
                     is_empty: false,

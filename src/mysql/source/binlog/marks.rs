@@ -144,7 +144,7 @@ impl TransactionMarks {
     /// For file positions, returns a synthetic empty transaction and its time. This transaction covers the binlog bytes that
     /// belong to no real transaction, up to a heartbeat or the first event of a file. Without it, a job could never reach the end
     /// of a rotated log.
-    pub(crate) fn filler(&mut self, event: &Event) -> Option<(TransactionId, u64)> {
+    pub(crate) fn padding(&mut self, event: &Event) -> Option<(TransactionId, u64)> {
         let header = event.header();
         let (mut gtid, time_us) = match header.event_type_raw() {
             _ if self.form != PositionForm::File => return None,

@@ -8,7 +8,6 @@ use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::mysql::source::binlog::scope::Scope;
 
-#[derive(Debug)]
 pub struct OfflineReader {
     feed: DumpFeed,
     assembler: Assembler,

@@ -29,14 +29,6 @@ pub(crate) struct Payload {
     is_over: bool,
 }
 
-impl std::fmt::Debug for Payload {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Payload")
-            .field("event_left", &self.event_left)
-            .finish_non_exhaustive()
-    }
-}
-
 impl Payload {
     /// Starts decoding after the event's header.
     pub(crate) fn begin(header: &[u8], has_checksum: bool) -> Result<Self, CorruptEvent> {

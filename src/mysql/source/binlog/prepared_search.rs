@@ -53,10 +53,7 @@ pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<T
             Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => break,
             other => other?,
         }
-        missing.retain(|_, gtid| match gtid.take() {
-            Some(gtid) => !found.add(&gtid),
-            None => true,
-        });
+        missing.retain(|_, gtid| gtid.take().is_none_or(|gtid| !found.add(&gtid)));
     }
     if missing.is_empty() {
         return Ok(Some(found));

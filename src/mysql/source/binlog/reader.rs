@@ -166,7 +166,7 @@ impl BinlogReader {
 
     /// Makes the reader take the origins of transactions from this meta schema.
     #[must_use]
-    pub fn with_marks_of(mut self, meta_schema: &str) -> Self {
+    pub fn with_origin_schema(mut self, meta_schema: &str) -> Self {
         self.assembler.read_marks(meta_schema.to_owned(), None);
         self
     }

@@ -265,7 +265,7 @@ fn check(table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
             return mismatch(
                 format!("{}.{}", table.name, column.name),
                 format!("binlog type {kind} {meta:?}"),
-                format!("{:?}", Brief(&column.kind)),
+                format!("{:?}", ShortColumnKind(&column.kind)),
             );
         }
         if is_numeric(*kind) {
@@ -284,9 +284,9 @@ fn check(table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
 }
 
 /// Displays a column kind without its ENUM or SET labels, for errors.
-struct Brief<'a>(&'a ColumnKind);
+struct ShortColumnKind<'a>(&'a ColumnKind);
 
-impl std::fmt::Debug for Brief<'_> {
+impl std::fmt::Debug for ShortColumnKind<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             ColumnKind::Enum { members } => write!(f, "Enum of {} members", members.len()),

@@ -244,7 +244,7 @@ async fn bind(name: &str, address: SocketAddr) -> Result<TcpListener, CommandErr
             "a free TCP port on this machine",
             format!(
                 "stop the process that uses the port, or choose another with --{name} HOST:PORT (port 0 selects any free port). \
-                 A second peer on the same machine needs its own --listen, --admin and --http"
+                 A second peer on the same machine needs its own --data-dir, --listen, --admin and --http"
             ),
         ))
     })

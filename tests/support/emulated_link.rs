@@ -23,7 +23,7 @@ pub struct Line {
 }
 
 /// Passes datagrams until dropped.
-pub struct LongLine {
+pub struct EmulatedLink {
     /// What the peer that connects must take for the other's address.
     pub front: SocketAddr,
     /// What the other peer takes for the address of the first.
@@ -47,12 +47,12 @@ impl Bottleneck {
     }
 
     /// Leads a peer that connects, and one that is connected to, through it.
-    pub fn connect(&self, connecting: SocketAddr, connected: SocketAddr) -> LongLine {
+    pub fn connect(&self, connecting: SocketAddr, connected: SocketAddr) -> EmulatedLink {
         let (front, back) = (socket(), socket());
         let mut passing = JoinSet::new();
         passing.spawn(pass(front.clone(), back.clone(), connected, self.clone(), 0));
         passing.spawn(pass(back.clone(), front.clone(), connecting, self.clone(), 1));
-        LongLine {
+        EmulatedLink {
             front: front.local_addr().expect("an address"),
             back: back.local_addr().expect("an address"),
             bottleneck: self.clone(),
@@ -61,7 +61,7 @@ impl Bottleneck {
     }
 }
 
-impl LongLine {
+impl EmulatedLink {
     /// Between a peer that connects and one that is connected to.
     pub fn between(connecting: SocketAddr, connected: SocketAddr, line: Line) -> Self {
         Bottleneck::new(line).connect(connecting, connected)

@@ -14,7 +14,7 @@ use crate::mysql::stored_programs::{self, ListedProgram};
 const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
 
 /// Surveys a server for the given schemas. Triggers are listed in firing order.
-pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<Inventory, Error> {
+pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Inventory, Error> {
     let grants = Grants::read(session).await?;
     let sees_programs = schemas
         .iter()
@@ -25,7 +25,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
         .all(|schema| grants.has("SELECT", schema))
         && ["EVENT", "PROCESS"].iter().all(|privilege| grants.has_global(privilege));
     let flavor = session.flavor();
-    let mut survey = Inventory {
+    let mut inventory = Inventory {
         forgets_settings: !flavor.can_persist(),
         limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
         sees_all: sees_programs && sees_server,
@@ -39,7 +39,7 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA IN ({})",
         text_list(schemas)
     );
-    survey.tables = session
+    inventory.tables = session
         .rows(sql)
         .await?
         .into_iter()
@@ -47,16 +47,16 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
         .collect();
     let programs = stored_programs::list(session, "NOT IN ('mysql', 'sys')").await?;
     for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
-        survey.objects.push(program.object.clone());
-        survey
+        inventory.objects.push(program.object.clone());
+        inventory
             .active
             .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
     }
-    if survey.sees_all {
-        inventory_accounts(session, schemas, &programs, &grants, &mut survey).await?;
-        survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
+    if inventory.sees_all {
+        inventory_accounts(session, schemas, &programs, &grants, &mut inventory).await?;
+        inventory.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
     }
-    if survey.sees_all && survey.limited_flavor.is_none() {
+    if inventory.sees_all && inventory.limited_flavor.is_none() {
         let sql = format!(
             "SELECT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE MEMBER_STATE <> 'OFFLINE'), {}",
             if flavor.can_persist() {
@@ -65,9 +65,9 @@ pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<
                 "FALSE"
             }
         );
-        (survey.is_group_member, survey.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
+        (inventory.is_group_member, inventory.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
     }
-    Ok(survey)
+    Ok(inventory)
 }
 
 async fn inventory_accounts(
@@ -75,7 +75,7 @@ async fn inventory_accounts(
     schemas: &[String],
     programs: &[ListedProgram],
     grants: &Grants,
-    survey: &mut Inventory,
+    inventory: &mut Inventory,
 ) -> Result<(), Error> {
     let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
@@ -91,7 +91,7 @@ async fn inventory_accounts(
             is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
             body: program.body.clone(),
         });
-    survey.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
+    inventory.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
     let own_programs: Vec<_> = programs
         .iter()
         .filter(|program| schemas.contains(&program.object.scope))
@@ -100,7 +100,7 @@ async fn inventory_accounts(
         let protected = own_programs
             .iter()
             .filter(|program| is_among(&system_users, &program.definer));
-        survey.protected = protected.map(|program| program.object.clone()).collect();
+        inventory.protected = protected.map(|program| program.object.clone()).collect();
     }
     let writers = accounts::with_privileges(session, schemas, WRITES).await?;
     let writers: Vec<_> = writers
@@ -111,8 +111,8 @@ async fn inventory_accounts(
     let connected = session
         .rows::<String>("SELECT DISTINCT USER FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%'")
         .await?;
-    survey.privileged = writers.iter().map(|account| name(account)).collect();
-    survey.connected = writers
+    inventory.privileged = writers.iter().map(|account| name(account)).collect();
+    inventory.connected = writers
         .iter()
         .filter(|account| connected.contains(&account.name))
         .map(|account| name(account))
@@ -127,13 +127,13 @@ async fn inventory_accounts(
     };
     let is_used =
         |account: &&ServerObject| is_user(account) || own_programs.iter().any(|program| program.definer == name(account));
-    survey.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
-    survey.objects.extend(all);
+    inventory.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
+    inventory.objects.extend(all);
     let sql =
         "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'AUTHENTICATION' AND PLUGIN_STATUS = 'ACTIVE'";
     for plugin in session.rows::<String>(sql).await? {
         let sql = format!("SELECT user, host FROM mysql.user WHERE plugin = {}", quote::text(&plugin));
-        survey.plugins.insert(plugin, accounts::list(session, &sql).await?);
+        inventory.plugins.insert(plugin, accounts::list(session, &sql).await?);
     }
     Ok(())
 }
