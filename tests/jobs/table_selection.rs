@@ -198,7 +198,7 @@ fn remapped_tables_are_recopied_and_removed_tables_keep_their_rows() {
     };
     assert_eq!(
         ["t", "gone", "filtered", "cut", "moved"].map(effect),
-        ["stays", "leaves", "prepare_recopy", "prepare_recopy", "prepare_recopy"]
+        ["stays", "leaves", "copied_again", "copied_again", "copied_again"]
     );
     cluster.cli(&["submit", "--update", &cluster.file_of(&["t"])]);
     cluster.await_progress("the version is copied", |status| {
