@@ -74,6 +74,7 @@ pub fn channel<T>(bytes_max: usize, items_max: usize) -> (ByteSender<T>, ByteRec
         sender,
         ByteReceiver {
             receiver,
+            peeked: None,
             room,
             bytes_max,
         },
@@ -123,6 +124,7 @@ impl<T> ByteSender<T> {
 #[derive(Debug)]
 pub struct ByteReceiver<T> {
     receiver: mpsc::Receiver<SizedItem<T>>,
+    peeked: Option<SizedItem<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
 }
@@ -130,21 +132,30 @@ pub struct ByteReceiver<T> {
 impl<T> ByteReceiver<T> {
     /// Receives the next item; `None` once all senders are dropped and the channel is empty. Cancel-safe.
     pub async fn recv(&mut self) -> Option<SizedItem<T>> {
-        self.receiver.recv().await
+        match self.peeked.take() {
+            None => self.receiver.recv().await,
+            peeked => peeked,
+        }
+    }
+
+    /// Like `recv`, but leaves the item in the channel.
+    pub(crate) async fn peek(&mut self) -> Option<&SizedItem<T>> {
+        self.peeked = self.recv().await;
+        self.peeked.as_ref()
     }
 
     pub fn try_recv(&mut self) -> Option<SizedItem<T>> {
-        self.receiver.try_recv().ok()
+        self.peeked.take().or_else(|| self.receiver.try_recv().ok())
     }
 
     pub fn is_empty(&self) -> bool {
-        self.receiver.is_empty()
+        self.peeked.is_none() && self.receiver.is_empty()
     }
 
     pub fn depth(&self) -> Depth {
         Depth {
             bytes: self.bytes_max as usize - self.room.available_permits(),
-            items: self.receiver.len(),
+            items: self.receiver.len() + usize::from(self.peeked.is_some()),
         }
     }
 }
@@ -176,6 +187,17 @@ mod tests {
         assert_eq!(sender.depth(), Depth { bytes: 60, items: 0 });
         drop(held);
         sender.send('b', 60).await.expect("room again");
+    }
+
+    #[tokio::test]
+    async fn peek_leaves_the_item_in_the_channel() {
+        let (sender, mut receiver) = channel(100, 10);
+        sender.send('a', 1).await.expect("room");
+        drop(sender);
+        assert!(receiver.peek().await.is_some());
+        assert!(!receiver.is_empty());
+        assert_eq!(receiver.try_recv().map(SizedItem::into_item), Some('a'));
+        assert!(receiver.peek().await.is_none());
     }
 
     #[tokio::test(start_paused = true)]

@@ -363,11 +363,37 @@ fn replication_loop_is_refused_even_across_clusters() {
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }
 
+/// Returns a cluster for the job `race`, with table `t` on both servers.
+fn race_cluster() -> TestCluster {
+    let cluster = TestCluster::builder("race").tables(&["t"]).one_peer().build();
+    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    cluster
+}
+
+/// Waits until `race` or its reverse job `back` is refused as a loop, and checks that the other job replicates. Returns the name
+/// of the refused job.
+fn await_one_direction(cluster: &TestCluster, back_peer: &TestPeer) -> &'static str {
+    let (source, target) = (servers().source, servers().target);
+    let jobs = [("race", cluster.peers.any(), source), ("back", back_peer, target)];
+    let refused = until("one job is refused", Duration::from_secs(60), || {
+        jobs.iter().position(|(job, peer, _)| {
+            peer.status(job)
+                .is_ok_and(|status| status["state"] == "failed" && status["errors"][0]["code"] == "PEER2062")
+        })
+    });
+    let ((loser, _, to), (winner, peer, from)) = (jobs[refused], jobs[1 - refused]);
+    TestCluster::await_job(peer, winner, "the other job streams", |status| status["state"] == "streaming");
+    cluster.run(&from, &["INSERT INTO {}.t VALUES (1, 'a')"]);
+    until("the row arrives", Duration::from_secs(60), || {
+        (cluster.text(&to, "SELECT v FROM {}.t WHERE id = 1") == "a").then_some(())
+    });
+    loser
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn only_one_of_two_racing_opposite_jobs_runs() {
-    let mut cluster = TestCluster::builder("race").tables(&["t"]).one_peer().build();
-    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    let mut cluster = race_cluster();
     cluster.peers.add("two", "dc1", &[]);
     cluster.peers.await_members(2);
     let (there, back) = (cluster.file(), reverse_job(&cluster, "back"));
@@ -377,12 +403,41 @@ fn only_one_of_two_racing_opposite_jobs_runs() {
             scope.spawn(move || peer.json(&["submit", file, "--no-check"]).unwrap());
         }
     });
-    // By name, `back` goes first.
-    let state = |job: &str| {
-        until("the job runs or is refused", Duration::from_secs(60), || {
-            let state = cluster.peers.any().status(job).ok()?["state"].as_str()?.to_owned();
-            ["streaming", "failed"].contains(&state.as_str()).then_some(state)
-        })
-    };
-    assert_eq!((state("back").as_str(), state("race").as_str()), ("streaming", "failed"));
+    // Either job may start first.
+    await_one_direction(&cluster, cluster.peers.any());
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn loop_that_forms_before_the_first_commit_is_refused() {
+    let mut cluster = race_cluster();
+    cluster.job.sink = "existing_table = \"truncate\"\n".to_owned();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    let mut other = PeerGroup::new("race_other");
+    other.add("other", "dc1", &[]);
+    // The control job creates the meta schema. A gap lock there delays `race` after it has checked for a loop, and before it has
+    // recorded its tables.
+    cluster.await_control_job("one");
+    let lock = cluster.locked(&format!(
+        "BEGIN; SELECT 1 FROM {}.table_definition WHERE job = 'race' FOR UPDATE",
+        cluster.schema.meta
+    ));
+    cluster.submit_unchecked();
+    cluster.await_progress("the first commit has begun", |status| {
+        status.to_string().contains("tables created")
+    });
+
+    cluster.job.sink.clear();
+    let back = reverse_job(&cluster, "back");
+    other.any().json(&["submit", &back, "--no-check"]).unwrap();
+    TestCluster::await_job(other.any(), "back", "back streams", |status| status["state"] == "streaming");
+    drop(lock);
+
+    assert_eq!(await_one_direction(&cluster, other.any()), "race");
+    // Neither attempt may truncate the table, because `back` would replicate that.
+    cluster.job_command("restart");
+    cluster.await_failure("PEER2062");
+    cluster.await_rows(servers().target, "1a,2b");
+    cluster.await_rows(servers().source, "1a,2b");
 }

@@ -28,7 +28,7 @@ use peer::transport::rate_limit::RateLimit;
 use peer::transport::stream::{FrameReceiver, FrameSender};
 use peer::wire::batch::decode_batch;
 use peer::wire::frame::DATA;
-use peer::wire::message::{Message, SourceToSink};
+use peer::wire::message::{Message, SinkToSource, SourceToSink};
 use support::accounts;
 use support::endpoint::wire;
 use support::job::{JobFile, job_spec};
@@ -42,7 +42,7 @@ use tokio_util::sync::CancellationToken;
 /// A running source flow and the sink's end of its stream.
 struct Subscription {
     frames: FrameReceiver,
-    _acks: FrameSender,
+    acks: FrameSender,
     flow: JoinSet<Result<(), FlowError>>,
     stop: CancellationToken,
     waiting: Vec<Item>,
@@ -82,7 +82,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     flow.spawn(source_flow::run(args, stop.clone()));
     Subscription {
         frames,
-        _acks: acks,
+        acks,
         flow,
         stop,
         waiting: Vec::new(),
@@ -103,7 +103,13 @@ impl Subscription {
                 return Received::Failed(report.into_inner());
             }
         }
-        Received::Item(self.waiting.remove(0))
+        let item = self.waiting.remove(0);
+        if let Item::Start { executed, .. } = &item {
+            let executed = executed.to_string();
+            let committed = SinkToSource::Durable { executed, seq: 1 };
+            self.acks.send(&committed).await.expect("the stream is open");
+        }
+        Received::Item(item)
     }
 
     async fn item(&mut self) -> Item {

@@ -125,6 +125,18 @@ fn is_streaming(spec: &JobSpec) -> bool {
     spec.source.start != StartPoint::SnapshotOnly
 }
 
+/// Whether another job could replicate this job's changes back to its source.
+pub(crate) fn can_form_ring(spec: &JobSpec) -> bool {
+    is_streaming(spec) && spec.sink.as_mysql().is_some()
+}
+
+/// Whether a job sorts before all running jobs in the opposite direction. Jobs of different clusters may have the same name, so
+/// the `server_uuid` of the source breaks a tie.
+pub(crate) fn takes_precedence(job: &str, source_uuid: &str, upstream: &[Upstream]) -> bool {
+    let mut running = upstream.iter().filter(|other| other.is_running);
+    running.all(|other| (job, source_uuid) < (other.writer.job.as_str(), other.source_uuid.as_str()))
+}
+
 type Address = (String, u16);
 
 fn address(endpoint: &DatabaseSpec) -> Address {
@@ -521,6 +533,28 @@ mod tests {
     use crate::core::check::overlap;
     use crate::core::placement::ranking::tests::spec;
     use crate::core::scope::selection::TableRule;
+
+    #[test]
+    fn exactly_one_of_two_opposite_jobs_takes_precedence() {
+        let precedes = |(job, uuid): (&str, &str), (other, other_uuid): (&str, &str)| {
+            let upstream = Upstream {
+                writer: OverlappingTable {
+                    job: other.into(),
+                    source: "shop.t".into(),
+                    target: "shop.t".into(),
+                    is_merged: false,
+                    rows: RowSubset::default(),
+                    certainty: overlap::Certainty::Writes,
+                },
+                source_uuid: other_uuid.into(),
+                is_running: true,
+            };
+            takes_precedence(job, uuid, &[upstream])
+        };
+        for (first, second) in [(("a", "2"), ("b", "1")), (("a", "1"), ("a", "2"))] {
+            assert!(precedes(first, second) && !precedes(second, first));
+        }
+    }
 
     /// Returns a job between two hosts. Each rule is (pattern, target table, `where` filter).
     fn job(name: &str, from: &str, to: &str, rules: &[(&str, &str, &str)]) -> JobSpec {

@@ -89,9 +89,7 @@ impl<'a> Applier<'a> {
         self.target.tables().set_policy(self.job.limits.conflict_policy());
         self.report_scope();
         // An earlier stream or a crashed owner may not have finished emptying or recreating tables.
-        self.target.clear_tables(stop).await?;
-        self.find_row_event_tables().await?;
-        self.swap_staged_tables().await?;
+        self.prepare_tables(&mut items, stop).await?;
         loop {
             if self.job.ends_with_copy(self.target.progress()) && self.target.progress().is_copied() {
                 return Err(FlowError::Completed);
@@ -125,7 +123,11 @@ impl<'a> Applier<'a> {
                 return Ok(StreamEnd::Drained);
             };
             let is_last = matches!(arrived.item, Item::Scope(_));
+            let is_start = matches!(arrived.item, Item::Start { .. });
             self.apply(arrived, &mut items, stop).await?;
+            if is_start && self.needs_clearing() {
+                self.prepare_tables(&mut items, stop).await?;
+            }
             if is_last {
                 return Ok(StreamEnd::SchemaChanged);
             }
@@ -133,6 +135,29 @@ impl<'a> Applier<'a> {
                 self.maintain(self.target.queue().is_empty()).await?;
             }
         }
+    }
+
+    fn needs_clearing(&self) -> bool {
+        self.target.progress().copy.iter().any(|row| row.old_rows.needs_clearing())
+    }
+
+    /// Makes the tables ready for rows. Existing rows are removed only when the next item has arrived, which shows that the source
+    /// task has passed its checks. Does nothing if the stream ends or is stopped before then.
+    async fn prepare_tables(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
+        while self.needs_clearing() {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return Ok(()),
+                next = items.peek() => match next {
+                    Some(_) => break,
+                    None => return Ok(()),
+                },
+                () = self.maintenance.due() => self.maintain(false).await?,
+            }
+        }
+        self.target.clear_tables(stop).await?;
+        self.find_row_event_tables().await?;
+        self.swap_staged_tables().await
     }
 
     /// Returns whether to accept another item. Returns false if the group is full, if the maximum number of chunks is in flight,
@@ -189,7 +214,7 @@ impl<'a> Applier<'a> {
                     catalog,
                     ..Progress::default()
                 };
-                self.start(first, &copy, stop).await?;
+                self.start(first, &copy).await?;
             }
             Item::Reset { table } => self.reset(table).await?,
             Item::Ddl(ddl) => self.change_schema(&ddl, stop).await?,
@@ -232,7 +257,7 @@ impl<'a> Applier<'a> {
         self.find_row_event_tables().await
     }
 
-    async fn start(&mut self, first: Progress, copy: &[CopyPlan], stop: &CancellationToken) -> Result<(), FlowError> {
+    async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<(), FlowError> {
         let Some(tables) = self.first_tables.take() else {
             return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
         };
@@ -254,8 +279,9 @@ impl<'a> Applier<'a> {
         };
         meter.set_activity(None);
         let seq = seq?;
-        self.target.clear_tables(stop).await?;
-        self.find_row_event_tables().await?;
+        if !self.needs_clearing() {
+            self.find_row_event_tables().await?;
+        }
         let first = self.target.progress();
         let meter = self.report.meter();
         meter.set_first_source(&first.source_uuid);

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::core::check::circular;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{JobSpec, Task, address};
@@ -148,6 +149,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         heartbeats,
         prepared: watches.prepared.clone(),
         tables_read: watches.tables_read.clone(),
+        durable: watches.durable.subscribe(),
         copy_held: watches.copy_held.subscribe(),
         minimal: minimal.subscribe(),
         next_scope: next_scope.subscribe(),
@@ -256,6 +258,7 @@ struct SourceStages {
     heartbeats: watch::Sender<SourceHeartbeat>,
     prepared: watch::Sender<TransactionSet>,
     tables_read: watch::Sender<Option<DefinitionProgress>>,
+    durable: watch::Receiver<DurablePosition>,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
     next_scope: watch::Receiver<Option<Box<JobScope>>>,
@@ -281,7 +284,8 @@ impl SourceStages {
         compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
-        if progress.is_fresh() {
+        let is_fresh = progress.is_fresh();
+        if is_fresh {
             prerequisites::source(&mut session, &self.spec).await?;
         } else {
             log_coverage::require(&mut session, &self.spec).await?;
@@ -303,6 +307,16 @@ impl SourceStages {
             start.flavor.form_of(start.position.gtids()),
             self.heartbeats.clone(),
         ));
+        if is_fresh && circular::can_form_ring(&self.spec) {
+            // Other jobs can see this one only after its first commit. Because each job checks again after that commit, at least
+            // one of two jobs that start together sees the other.
+            let mut durable = self.durable.clone();
+            tokio::select! {
+                _ = durable.wait_for(|durable| durable.seq > 0) => {}
+                Err(error) = join_next(&mut clock) => return Err(error.into()),
+            }
+            self.check_circular(&start.tables, &start.target_uuid).await?;
+        }
         let mut scope = Scope::default();
         let mut resumptions = self.resumption.clone();
         loop {
@@ -331,7 +345,7 @@ impl SourceStages {
     }
 
     /// Repeats the stream's startup checks for the tables that a schema change renamed or altered.
-    async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), Error> {
+    async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), FlowError> {
         let wanted = self.spec.scope().selector();
         let unlogged = changed
             .iter()
@@ -340,16 +354,20 @@ impl SourceStages {
             .into_iter()
             .next()
         {
-            return Err(error);
+            return Err(error.into());
         }
         changed.retain(|table| {
             before
                 .find(table.name.schema.as_bytes(), table.name.table.as_bytes())
                 .is_none()
         });
-        if !changed.is_empty() {
+        self.check_circular(&changed, &start.target_uuid).await
+    }
+
+    async fn check_circular(&self, tables: &[TableSchema], target_uuid: &str) -> Result<(), FlowError> {
+        if !tables.is_empty() {
             let mut session = session::connect(&self.spec.source.endpoint).await?;
-            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &*self.guard).await?;
+            source_start::check_circular(&mut session, &self.spec, tables, target_uuid, &*self.guard).await?;
             session.close().await;
         }
         Ok(())

@@ -24,6 +24,7 @@ use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight;
@@ -149,7 +150,8 @@ pub(crate) async fn prepare(
 }
 
 /// Fails if another job, possibly in another cluster, would replicate these tables back to this source. Retries for
-/// `STOP_TIMEOUT` first, in case that job is being stopped.
+/// `STOP_TIMEOUT` first, in case that job is being stopped. A job that takes precedence retries twice as long, so that only one
+/// of two jobs that wait for each other fails.
 ///
 /// # Errors
 /// There is such a job, or the server cannot be asked.
@@ -159,8 +161,8 @@ pub(crate) async fn check_circular(
     tables: &[TableSchema],
     target_uuid: &str,
     guard: &(dyn Fn() -> GuardContext + Sync),
-) -> Result<(), Error> {
-    let deadline = Instant::now() + STOP_TIMEOUT;
+) -> Result<(), FlowError> {
+    let began = Instant::now();
     let (names, own): (Vec<TableName>, Vec<JobTableInfo>) = tables
         .iter()
         .map(|table| (table.name.clone(), JobTableInfo::from_table(table)))
@@ -171,8 +173,9 @@ pub(crate) async fn check_circular(
         if finding.severity < Severity::Fail {
             return Ok(());
         }
-        if Instant::now() >= deadline {
-            return Err(Error::unsuitable(finding.fault()));
+        let has_precedence = circular::takes_precedence(&spec.name.0, session.server_uuid(), &upstream);
+        if began.elapsed() >= STOP_TIMEOUT * if has_precedence { 2 } else { 1 } {
+            return Err(FlowError::from(finding.fault()));
         }
         sleep(CHECK_INTERVAL).await;
     }
