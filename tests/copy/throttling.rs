@@ -18,12 +18,18 @@ const LIMIT: ThreadLimit = ThreadLimit(1);
 /// How often a chunk reader measures the load, and how long it pauses.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps three threads of the server running until the result is dropped.
+/// Returns once three threads of the server are running. They run without a gap until their connections close.
 async fn load(server: Server) -> JoinSet<()> {
     let mut clients = JoinSet::new();
     for _ in 0..3 {
         let mut conn = server.conn().await;
-        clients.spawn(async move { while conn.query_drop("DO SLEEP(2)").await.is_ok() {} });
+        let statement = format!("DO GET_LOCK('load-{}', 0), SLEEP(300)", conn.id());
+        let running = format!("SELECT IS_USED_LOCK('load-{}') IS NOT NULL", conn.id());
+        clients.spawn(async move { conn.query_drop(statement).await.unwrap() });
+        until_async("the client's statement is running", Duration::from_secs(10), || async {
+            (server.number(&running).await == 1).then_some(())
+        })
+        .await;
     }
     clients
 }
@@ -57,15 +63,13 @@ async fn busy_target_gets_one_transaction_at_a_time() {
 #[ignore = "needs MySQL"]
 async fn copy_pauses_for_a_busy_source() {
     let _load = load(servers().source).await;
-    let pause = until_async("the reader reports a busy source", Duration::from_secs(10), || async {
-        // A reader reports only its first pause, and only if it is scheduled in time, so each attempt uses a new one.
-        let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
-        tokio::time::sleep(LOAD_INTERVAL).await;
-        let start = Instant::now();
-        let (result, log) = capture_log(reader.yield_to_load(LIMIT)).await;
-        result.unwrap();
-        log.contains("the source is busy").then(|| start.elapsed())
-    })
-    .await;
+    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+    // A reader does not measure the load during its first interval. The second interval stands for a slow chunk.
+    tokio::time::sleep(2 * LOAD_INTERVAL).await;
+    let start = Instant::now();
+    let (result, log) = capture_log(reader.yield_to_load(LIMIT)).await;
+    let pause = start.elapsed();
+    result.unwrap();
     assert!(pause >= LOAD_INTERVAL, "the reader paused for only {pause:?}");
+    assert!(log.contains("the source is busy"), "the pause was not logged: {log}");
 }

@@ -102,6 +102,8 @@ pub struct ChunkReader {
     lost: u32,
     /// When the server was last found not to be busy.
     calm_at: Instant,
+    /// Whether the last measurement found the server busy.
+    is_throttled: bool,
 }
 
 impl ChunkReader {
@@ -117,6 +119,7 @@ impl ChunkReader {
             blocking_monitor: BlockingMonitor::new(spec),
             lost: 0,
             calm_at: Instant::now(),
+            is_throttled: false,
         })
     }
 
@@ -137,9 +140,11 @@ impl ChunkReader {
         let threads_running = ServerLoad::read(&mut self.session).await?.threads_running;
         if !limit.is_exceeded_by(threads_running) {
             self.calm_at = Instant::now();
+            self.is_throttled = false;
             return Ok(());
         }
-        if self.calm_at.elapsed() < 2 * LOAD_INTERVAL {
+        if !self.is_throttled {
+            self.is_throttled = true;
             info!(threads_running, "the source is busy, so the copy slows down");
         }
         sleep(LOAD_INTERVAL).await;
