@@ -357,7 +357,7 @@ mod tests {
     #[tokio::test]
     async fn new_connection_evicts_longest_idle_one() {
         let (mut listener, address) = bounded(2, Duration::from_secs(60)).await;
-        let _clients = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("connects"));
+        let mut clients = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("connects"));
         let (mut first, _) = listener.accept().await;
         let (mut second, _) = listener.accept().await;
         let serving = first.connection().slot().serve();
@@ -369,7 +369,7 @@ mod tests {
         let _fourth = listener.accept().await;
         let error = third.read_u8().await.expect_err("its place is taken");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
-        let still_open = tokio::time::timeout(Duration::from_millis(20), first.read_u8()).await;
-        assert!(still_open.is_err(), "{still_open:?}");
+        io::Write::write_all(&mut clients[0], &[7]).expect("writes");
+        assert_eq!(first.read_u8().await.expect("the first connection is still open"), 7);
     }
 }

@@ -41,10 +41,7 @@ fn agreed_plan(peer: &TestPeer, path: &str) -> Value {
 #[test]
 #[ignore = "starts real peers"]
 fn plan_previews_a_submit_without_changing_anything() {
-    let mut peers = PeerGroup::new("plan");
-    peers.add("sh-1", "shanghai", &[]);
-    peers.add("bj-1", "beijing", &[]);
-    peers.await_members(2);
+    let mut peers = PeerGroup::in_two_sites("plan", 1, 1);
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     let write = |text: String| fs::write(file.path(), text).unwrap();
@@ -105,10 +102,7 @@ fn plan_previews_a_submit_without_changing_anything() {
 #[test]
 #[ignore = "starts real peers"]
 fn plan_refuses_a_table_written_by_another_job() {
-    let mut peers = PeerGroup::new("clash");
-    peers.add("sh-1", "shanghai", &[]);
-    peers.add("bj-1", "beijing", &[]);
-    peers.await_members(2);
+    let peers = PeerGroup::in_two_sites("clash", 1, 1);
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     let peer = peers.peer("bj-1");

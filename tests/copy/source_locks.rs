@@ -27,6 +27,8 @@ use tokio::task::JoinHandle;
 const WAIT_MAX_SECONDS: u32 = 1;
 /// Tables that are only altered and written: the more there are, the longer a job looks at them when it starts.
 const ALTERED: usize = 60;
+/// How long the application runs against the started job in each round.
+const EXPOSURE: Duration = Duration::from_secs(5);
 
 /// Opens a session whose statements fail after they have waited this long for a lock.
 async fn session_with_lock_timeout(server: Server, seconds: u32) -> Conn {
@@ -176,8 +178,11 @@ fn p12_job_never_blocks_application_writes_or_ddl() {
             purge_job(&cluster);
         }
         cluster.submit_tables(&in_job);
-        // Some rounds end in the copy, some in the stream.
-        std::thread::sleep(Duration::from_secs(5));
+        // The copy yields to the application, so it may not finish while the application runs.
+        cluster.await_progress("the job is copying or streaming", |status| {
+            status["state"] == "copying" || status["state"] == "streaming"
+        });
+        std::thread::sleep(EXPOSURE);
     }
     users.block_on(application.end());
 

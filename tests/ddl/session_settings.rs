@@ -4,7 +4,7 @@
 
 use crate::support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use peer::core::ddl::rewrite::NEWLY_RESERVED;
 use support::cluster::TestCluster;
@@ -114,11 +114,9 @@ fn p1_schema_keeps_the_source_default_collation() {
     let sql = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = '{}'";
     assert_eq!(cluster.text(&servers().target, sql), "latin1_bin", "at the copy");
     cluster.on_source(&["ALTER DATABASE {} CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"]);
-    let start = Instant::now();
-    while cluster.text(&servers().target, sql) != "utf8mb4_bin" {
-        assert!(start.elapsed() < LIMIT, "{:#}", cluster.status());
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    cluster.await_status("the target has the new collation", |_| {
+        cluster.text(&servers().target, sql) == "utf8mb4_bin"
+    });
 }
 
 #[test]

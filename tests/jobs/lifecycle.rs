@@ -340,15 +340,18 @@ fn renewed_claim_wins_the_merge_and_can_be_released() {
         !serde_json::to_string(a.record()).unwrap().contains("rewrites"),
         "stored as before"
     );
-    let anew = Claim {
+    let rewritten_claim = Claim {
         // Smaller as text than the dot before it.
         spec: "A:1".to_owned().try_into().unwrap(),
         rewrites: 1,
         ..old.clone()
     };
-    a.record = Some(operations::claim(a.record(), anew.clone()));
+    a.record = Some(operations::claim(a.record(), rewritten_claim.clone()));
     heal(&mut a, &mut b);
-    assert_eq!((&a.record().claim, &b.record().claim), (&Some(anew.clone()), &Some(anew)));
+    assert_eq!(
+        (&a.record().claim, &b.record().claim),
+        (&Some(rewritten_claim.clone()), &Some(rewritten_claim))
+    );
     let released = Claim {
         is_released: true,
         ..old

@@ -136,7 +136,7 @@ fn p3_job_resumes_after_all_peers_restart() {
     cluster.await_equal(EQUAL_LIMIT);
     assert!(
         after["sink"]["epoch"].as_u64() > before["sink"]["epoch"].as_u64(),
-        "the fence was not taken anew: {after:#}"
+        "the fence was not acquired again: {after:#}"
     );
 }
 

@@ -4,7 +4,7 @@
 use crate::support;
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -192,15 +192,9 @@ fn survives(change: &Change, server: Server, user: &str, cluster: &TestCluster, 
     });
     println!("port {}, {}: {} {}", server.port, change.wrong, seen["state"], seen["reason"]);
     cluster.run(&server, &[&change.right]);
-    let began = Instant::now();
-    while cluster.target_number(&count) < id {
-        assert!(
-            began.elapsed() < LIMIT,
-            "row {id} did not arrive: {:#}",
-            status(asked, &cluster.job.name)
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    await_status(asked, &cluster.job.name, &format!("row {id} arrives"), |_| {
+        cluster.target_number(&count) >= id
+    });
 }
 
 #[test]
@@ -280,15 +274,9 @@ fn unreadable_table_is_not_mistaken_for_a_dropped_one() {
     let tables =
         format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{base}' AND table_name IN ('t', 'old')");
     let arrived = format!("SELECT COUNT(*) FROM {base}.t WHERE id = 7");
-    let began = Instant::now();
-    while cluster.target_number(&tables) < 2 || cluster.target_number(&arrived) < 1 {
-        assert!(
-            began.elapsed() < LIMIT,
-            "they did not arrive: {:#}",
-            status(asked, &cluster.job.name)
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    await_status(asked, &cluster.job.name, "both tables and the row arrive", |_| {
+        cluster.target_number(&tables) >= 2 && cluster.target_number(&arrived) >= 1
+    });
 }
 
 #[test]

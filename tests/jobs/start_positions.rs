@@ -1,4 +1,4 @@
-//! Where a job begins: at a GTID set, at a position of the binlog, anew after a purge; and what it says when it cannot.
+//! Where a job begins: at a GTID set, at a position of the binlog, from scratch after a purge; and what it says when it cannot.
 //!
 //! Two of the walk-throughs of docs/guides/tutorials.md are stories here: two sources into one table, and purge and submit again.
 

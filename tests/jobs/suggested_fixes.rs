@@ -22,7 +22,7 @@ fn await_suggested_fix(cluster: &TestCluster, words: &[&str]) -> Value {
     error
 }
 
-fn schedule_recopy(cluster: &TestCluster, existing_table: &str) {
+fn purge_and_resubmit(cluster: &TestCluster, existing_table: &str) {
     let setting = format!("existing_table = \"{existing_table}\"");
     await_suggested_fix(cluster, &["peer purge", &setting]);
     cluster.cli(&["purge", &cluster.job.name, "--yes"]);
@@ -114,7 +114,7 @@ fn suggested_fix_recovers_from_unlogged_ddl() {
     let cluster = TestCluster::streaming("unlogged", &["t"]);
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
-    schedule_recopy(&cluster, "drop");
+    purge_and_resubmit(&cluster, "drop");
 }
 
 #[test]
@@ -133,5 +133,5 @@ fn suggested_fix_recovers_from_a_purged_binlog() {
         (cluster.source_text("SELECT CONCAT(@@gtid_purged = @@gtid_executed)") == "1").then_some(())
     });
     cluster.peers.restart_all();
-    schedule_recopy(&cluster, "truncate");
+    purge_and_resubmit(&cluster, "truncate");
 }

@@ -99,8 +99,15 @@ fn p4_fenced_owner_writes_nothing_after_it_unfreezes() {
         panic!("stop --fence: {error}")
     });
     assert_eq!(told["target"]["ended_owner"], owner.as_str(), "{told:#}");
-    // Rows pile up for the frozen owner meanwhile.
-    std::thread::sleep(Duration::from_secs(1));
+    let newest_on_source = || {
+        cluster
+            .runtime
+            .block_on(cluster.source.number(&cluster.expand("SELECT MAX(id) FROM {}.t")))
+    };
+    let written = newest_on_source();
+    until("rows written after the fence pile up for the frozen owner", SOON, || {
+        (newest_on_source() >= written + 20).then_some(())
+    });
     frozen.signal("CONT");
     until("the woken owner has ended its task", SOON, || {
         let log = frozen.log();
@@ -158,7 +165,7 @@ fn p4_adopting_another_clusters_progress_fences_its_owner() {
     let status = status(our);
     assert!(
         status["totals"]["rows"].as_u64() <= Some(80),
-        "it did not copy anew: {status:#}"
+        "it did not copy again: {status:#}"
     );
     // The old owner finds that it is not its progress any more, says so, and leaves it alone.
     let left = await_state(their, "failed");

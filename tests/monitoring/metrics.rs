@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
@@ -13,25 +13,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use support::cluster::TestCluster;
+use support::metrics::scrape;
 use support::peers::{TestPeer, peer_command};
 use support::programs::{Daemon, program};
 use support::wait::until;
-
-/// Every series of the exposition: name and labels to value.
-fn scrape(peer: &TestPeer) -> BTreeMap<String, f64> {
-    let url = format!("http://{}/metrics", peer.run_field("http"));
-    let mut response = ureq::get(&url).call().expect("an answer");
-    let text = response.body_mut().read_to_string().expect("text");
-    let series = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
-    let pair = |line: &str| {
-        let (name, value) = line.rsplit_once(' ').unwrap_or_else(|| panic!("not a series: {line}"));
-        (
-            name.to_owned(),
-            value.parse().unwrap_or_else(|_| panic!("not a number: {line}")),
-        )
-    };
-    series.map(pair).collect()
-}
 
 #[test]
 #[ignore = "needs MySQL"]

@@ -11,7 +11,7 @@ use crate::support::wait::until;
 use crate::support::{accounts, guard};
 
 /// The checks of a number, from `peer check --json`.
-fn finding_with_code<'a>(view: &'a Value, id: &str) -> Vec<&'a Value> {
+fn findings_with_code<'a>(view: &'a Value, id: &str) -> Vec<&'a Value> {
     view["checks"]
         .as_array()
         .unwrap()
@@ -34,16 +34,16 @@ fn check_inspects_both_servers_and_warns_about_a_single_peer() {
     let (code, view) = check(&cluster);
     assert_eq!((code, &view["ok"]), (0, &true.into()), "{view:#}");
     for id in ["PEER1853", "PEER1854"] {
-        assert_eq!(finding_with_code(&view, id)[0]["severity"], "warn", "{id}: {view:#}");
+        assert_eq!(findings_with_code(&view, id)[0]["severity"], "warn", "{id}: {view:#}");
     }
     cluster.peers.add("two", "dc2", &[]);
     cluster.peers.await_members(2);
     let (_, view) = check(&cluster);
     for id in ["PEER1851", "PEER1852", "PEER1853", "PEER1854", "PEER1855"] {
-        assert_eq!(finding_with_code(&view, id)[0]["severity"], "ok", "{id}: {view:#}");
+        assert_eq!(findings_with_code(&view, id)[0]["severity"], "ok", "{id}: {view:#}");
     }
     for (id, side) in [("PEER1353", "source"), ("PEER1363", "target")] {
-        let found = finding_with_code(&view, id)[0];
+        let found = findings_with_code(&view, id)[0];
         assert_eq!(found["side"], side);
         assert!(["one", "two"].contains(&found["peer"].as_str().unwrap()), "{found}");
     }
@@ -105,7 +105,7 @@ fn submit_without_an_eligible_peer_only_warns() {
     cluster.peers.add("paris-1", "paris", &[]);
     let (code, view) = check(&cluster);
     assert_eq!(
-        (code, &finding_with_code(&view, "PEER1854")[0]["severity"]),
+        (code, &findings_with_code(&view, "PEER1854")[0]["severity"]),
         (1, &"fail".into()),
         "{view:#}"
     );
@@ -122,7 +122,7 @@ fn submit_without_an_eligible_peer_only_warns() {
     cluster.await_state("streaming");
     let (code, view) = check(&cluster);
     assert_eq!(code, 0, "the rows on the target are its own: {view:#}");
-    let reader = finding_with_code(&view, "PEER1832")[0];
+    let reader = findings_with_code(&view, "PEER1832")[0];
     assert_eq!(
         reader["found"], "the job's own binlog reader is connected as a replica",
         "{reader}"
@@ -241,7 +241,7 @@ fn check_continues_when_one_server_cannot_be_inspected() {
     // Whoever reads the table waits: the look takes longer than a check may.
     let locked = cluster.lock_on_target("t");
     let (code, view) = check(&cluster);
-    let unseen = finding_with_code(&view, "PEER1856");
+    let unseen = findings_with_code(&view, "PEER1856");
     assert_eq!((code, unseen.len()), (1, 1), "{view:#}");
     println!("PEER1856  FAIL  a side that cannot be looked at  {}", unseen[0]);
     assert_eq!(
@@ -254,12 +254,12 @@ fn check_continues_when_one_server_cannot_be_inspected() {
     );
     assert!(!unseen[0]["fix"].as_str().unwrap().is_empty(), "{view:#}");
     assert!(
-        !finding_with_code(&view, "PEER1353").is_empty(),
+        !findings_with_code(&view, "PEER1353").is_empty(),
         "the source is looked at: {view:#}"
     );
     drop(locked);
     let (code, view) = check(&cluster);
-    assert_eq!((code, finding_with_code(&view, "PEER1856").len()), (0, 0), "{view:#}");
+    assert_eq!((code, findings_with_code(&view, "PEER1856").len()), (0, 0), "{view:#}");
 }
 
 #[test]
@@ -278,11 +278,11 @@ fn unreachable_database_fails_the_check_but_a_job_waits() {
     let output = cluster.peers.any().cli(&["check", &file, "--json"]);
     let view: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1));
-    let reach = finding_with_code(&view, "PEER1852")[0];
+    let reach = findings_with_code(&view, "PEER1852")[0];
     assert_eq!(reach["severity"], "fail", "{view:#}");
     assert!(reach["found"].as_str().unwrap().contains("one: "), "{reach}");
     assert!(
-        !finding_with_code(&view, "PEER1353").is_empty(),
+        !findings_with_code(&view, "PEER1353").is_empty(),
         "the other side is looked at all the same: {view:#}"
     );
     assert_eq!(cluster.cli(&["submit", &file])["result"], "accepted");

@@ -29,7 +29,7 @@ async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
     check_target(spec.sink.as_mysql().unwrap(), &question, &now_us).await.unwrap()
 }
 
-fn finding_with_code<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
+fn findings_with_code<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
     findings.iter().filter(|finding| finding.id == id).collect()
 }
 
@@ -73,10 +73,10 @@ async fn concurrent_dry_runs_leave_no_tables_behind() {
     let source = facts(&fixture.spec).await;
     let inspections = (0..4).map(|_| inspect(&fixture.spec, source.clone()));
     for report in futures_util::future::join_all(inspections).await {
-        let tried = finding_with_code(&report.findings, "PEER2041");
+        let tried = findings_with_code(&report.findings, "PEER2041");
         assert!(tried.len() == 1 && tried[0].severity == Severity::Ok, "{tried:#?}");
         // A machine with much else to do may not come to all of them.
-        for left in finding_with_code(&report.findings, "PEER2042") {
+        for left in findings_with_code(&report.findings, "PEER2042") {
             assert!(left.found.ends_with("too many for one check"), "{left:#?}");
         }
     }
@@ -102,7 +102,7 @@ async fn next_check_drops_tables_left_by_a_crashed_peer() {
     loop {
         let report = inspect(&fixture.spec, source.clone()).await;
         assert_eq!(
-            finding_with_code(&report.findings, "PEER2041")[0].severity,
+            findings_with_code(&report.findings, "PEER2041")[0].severity,
             Severity::Ok,
             "{report:#?}"
         );
@@ -184,9 +184,5 @@ fn rejected_row_error_names_the_table_and_a_fix() {
     cluster.on_target(&[&fix]);
     let job = failed["name"].as_str().unwrap();
     cluster.cli(&["restart", job]);
-    let start = Instant::now();
-    while cluster.target_number("SELECT COUNT(*) FROM {}.t") == 0 {
-        assert!(start.elapsed() < LIMIT, "{:#}", cluster.status());
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    cluster.await_status("the row arrives", |_| cluster.target_number("SELECT COUNT(*) FROM {}.t") > 0);
 }

@@ -562,7 +562,7 @@ async fn collation_equal_keys_are_deleted_before_they_are_inserted() {
         .await;
 }
 
-/// A server that passes over errors would pass over the rows behind the first that is missing.
+/// A server that ignores errors would skip the rows after the first missing one.
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn target_with_replica_skip_errors_gets_no_row_events() {

@@ -8,6 +8,7 @@ use crate::support;
 use std::time::{Duration, Instant};
 
 use support::cluster::TestCluster;
+use support::metrics::scrape;
 use support::servers::servers;
 use support::wait::until;
 
@@ -144,6 +145,24 @@ fn memory_is_bounded_for_a_compressed_transaction() {
     assert_applied_in_bounded_memory(&cluster, "compressed rows of 64 KiB", mib / 100);
 }
 
+/// Waits until rows are queued in the sink, and the sink has then been blocked by the target for three seconds.
+///
+/// The sender may never block, because rows that compress well all fit in the link's window.
+fn await_back_pressure(cluster: &TestCluster) {
+    let sink_metric = |name: &str| {
+        let series = format!("{name}{{task=\"{}/sink\"}}", cluster.job.name);
+        scrape(cluster.peers.peer("bj-1")).remove(&series)
+    };
+    let blocked_seconds = || sink_metric("peer_applier_target_wait_seconds_total");
+    until("rows are queued in the sink", TIMEOUT, || {
+        sink_metric("peer_applier_queue_bytes").filter(|bytes| *bytes > 0.0)
+    });
+    let before = blocked_seconds().unwrap_or_default();
+    until("the sink stays blocked by the target", TIMEOUT, || {
+        blocked_seconds().filter(|seconds| *seconds >= before + 3.0)
+    });
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn p7_memory_is_bounded_while_the_target_stalls() {
@@ -154,8 +173,7 @@ fn p7_memory_is_bounded_while_the_target_stalls() {
         "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) \
          SELECT /*+ SET_VAR(cte_max_recursion_depth = 100000) */ i, REPEAT(SHA2(i, 256), 156) FROM n"
     )]);
-    // The target stays stalled while the buffers fill up.
-    std::thread::sleep(Duration::from_secs(3));
+    await_back_pressure(&cluster);
     drop(stalled);
     until("all rows are on the target", Duration::from_secs(60), || {
         (cluster.target_number("SELECT COUNT(*) FROM {}.t") == ROWS).then_some(())

@@ -38,12 +38,12 @@ fn contents(folder: &Path) -> Vec<Vec<u8>> {
 fn await_recorded(sites: &TestCluster) -> PathBuf {
     let folder = sites.peers.any().run_file().with_file_name("relay/0-1.1");
     let executed = sites.runtime.block_on(sites.servers[0].executed());
-    let has_applied = |index: &Vec<u8>| {
+    let has_all = |index: &Vec<u8>| {
         serde_json::from_slice::<RelaySegment>(index)
             .is_ok_and(|segment| executed.subtract(&segment.from).is_subset_of(&segment.gtids))
     };
     until("the relay log has it all", LIMIT, || {
-        contents(&folder).iter().any(has_applied).then_some(())
+        contents(&folder).iter().any(has_all).then_some(())
     });
     folder
 }

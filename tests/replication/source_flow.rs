@@ -119,7 +119,7 @@ impl Subscription {
         }
     }
 
-    /// The next chunk; transactions of others' tests are passed over.
+    /// The next chunk; transactions of other tests are skipped.
     async fn chunk(&mut self) -> Chunk {
         loop {
             match self.item().await {

@@ -160,7 +160,7 @@ fn interleaved_xids_and_ddl_are_replicated() {
     for (at, name) in names.iter().enumerate() {
         prepare(&cluster, name, &[&format!("INSERT INTO {{}}.t VALUES ({at}, 'xa')")]);
     }
-    // The stream ends with the change and begins anew: what is prepared is sent again.
+    // The stream restarts after the change, so prepared transactions are sent again.
     cluster.on_source(&[
         "ALTER TABLE {}.u ADD COLUMN n INT DEFAULT 5",
         "INSERT INTO {}.u VALUES (1, 'after', 6)",

@@ -261,7 +261,7 @@ impl CopyFixture {
         is_closed
     }
 
-    /// The open chunk of a keyless table was of no use; it is opened anew by the next step.
+    /// The open chunk of a keyless table was discarded; the next step reopens it.
     pub fn is_stale(&mut self) -> bool {
         !self.close() && !self.interleaver.copy().table(TABLE).expect("in the copy").is_open()
     }

@@ -20,6 +20,7 @@ pub mod job;
 pub mod kafka;
 pub mod line;
 pub mod log;
+pub mod metrics;
 pub mod peers;
 pub mod programs;
 pub mod random;

@@ -51,7 +51,7 @@ impl SinkHarness {
     pub fn start_with_peer<S: Sink + Sync + 'static>(
         spec: JobSpec,
         target_of: impl FnOnce(&JobSpec) -> S::Spec,
-        find_better_peer: Option<&'static str>,
+        better_peer: Option<&'static str>,
     ) -> Self {
         let key = ClusterKey::generate().expect("random numbers");
         let ((source, sources), (endpoint, _)) = (bind(&key, "source"), bind(&key, "sink"));
@@ -92,7 +92,7 @@ impl SinkHarness {
                 }
             }),
             leave_source: Arc::new(|_| Box::pin(std::future::pending())),
-            find_better_peer: Arc::new(move || Box::pin(std::future::ready(find_better_peer.map(str::to_owned)))),
+            find_better_peer: Arc::new(move || Box::pin(std::future::ready(better_peer.map(str::to_owned)))),
             events: events_in,
             status: status_in,
             window_bytes: 1 << 20,

@@ -390,7 +390,6 @@ async fn idle_link_sends_each_transaction_immediately() {
 }
 
 #[tokio::test]
-#[ignore = "heavy: measures the link in real time"]
 async fn lag_is_zero_when_idle_and_grows_when_stuck() {
     let mut link = link(Options::default()).await;
     tokio::time::pause();

@@ -367,7 +367,12 @@ fn verify_samples_small_tables_and_survives_a_killed_peer() {
     let asked = std::thread::scope(|scope| {
         let (job, peer) = (&cluster.job.name, cluster.peers.peer(other));
         let asking = scope.spawn(move || peer.cli(&["verify", job, "--rate", "4000", "--json"]));
-        std::thread::sleep(Duration::from_secs(2));
+        support::wait::until("the comparison is in progress", Duration::from_secs(30), || {
+            let (_, report) = verify(&cluster, &["--show"]);
+            let rows: u64 = tables(&report).map(|table| table["rows"].as_u64().unwrap()).sum();
+            // The rate distinguishes this comparison from the samples before it.
+            (report["order"]["rows_per_s"] == 4000 && rows > 8_000).then_some(())
+        });
         cluster.peers.peer(&owner).signal("KILL");
         asking.join().unwrap()
     });

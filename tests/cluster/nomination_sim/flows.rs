@@ -76,7 +76,7 @@ impl World {
         let id = self.peers[at].id.clone();
         let (session, judged) = self.target.acquire(at, &id, above);
         self.note(|| format!("p{at} acquired {} above {above}, progress at {}", session.epoch, session.seq));
-        self.check_invariants(judged);
+        self.record_violation(judged);
         self.acquired += 1;
         self.acquired_at = self.now;
         self.peers[at].has_owned = true;
@@ -90,7 +90,7 @@ impl World {
         self.learn(at, Rc::new(claim));
     }
 
-    /// N3: nobody takes the sink from an owner that works, once what was wrong is over.
+    /// Checks that no peer takes the sink from a working owner once the faults have ended.
     fn check_takeover(&mut self, to: usize) {
         let is_over = self.healed_at.is_some_and(|at| self.now > at + CAUSE_MS) && self.now > self.acquired_at + RACE_MS;
         let Some(owner) = self.owners().first().copied().filter(|owner| *owner != to && is_over) else {
@@ -135,7 +135,7 @@ impl World {
             if is_due && (self.peers[from].reaches_target || self.random.below(2) == 0) {
                 let (outcome, judged) = self.target.commit(&self.packets[at].session, from, self.now);
                 self.packets[at].answer = Some(outcome);
-                self.check_invariants(judged);
+                self.record_violation(judged);
             } else if is_due || (!is_waited_for && self.packets[at].answer.is_some()) {
                 self.packets.swap_remove(at);
                 continue;

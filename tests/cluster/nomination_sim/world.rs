@@ -165,7 +165,7 @@ impl World {
         lines[lines.len().saturating_sub(TRACE_MAX)..].join("\n")
     }
 
-    pub fn check_invariants(&mut self, found: Result<(), Violation>) {
+    pub fn record_violation(&mut self, found: Result<(), Violation>) {
         if let Err(violation) = found {
             self.note(|| format!("{}: {}", violation.id, violation.what));
             self.violation.get_or_insert(violation);
@@ -174,7 +174,7 @@ impl World {
 
     pub fn must(&mut self, id: &'static str, holds: bool, what: impl FnOnce() -> String) {
         if !holds {
-            self.check_invariants(Err(Violation { id, what: what() }));
+            self.record_violation(Err(Violation { id, what: what() }));
         }
     }
 

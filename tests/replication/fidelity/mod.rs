@@ -23,7 +23,7 @@ use case::{Case, Mode, Verdict};
 use runner::run_cases;
 use support::servers::{Dialect, Server, servers, start};
 
-/// Each schema change starts the stream anew, at a cost that grows with the tables of its job.
+/// Each schema change restarts the stream, at a cost that grows with the tables of its job.
 const CASES_PER_JOB: usize = 25;
 
 /// The cases that `FIDELITY` names, or all.

@@ -17,7 +17,7 @@ use crate::support::compare;
 use crate::support::servers::{Dialect, Server, servers};
 use crate::support::wait;
 
-/// All cases of a way, on a busy machine: each of some hundred schema changes begins the stream anew.
+/// All cases of a way, on a busy machine: each of some hundred schema changes restarts the stream.
 const LIMIT: Duration = Duration::from_secs(400);
 /// Statements get a lock or fail: nothing else writes the cases' tables.
 const SESSION: &str =
