@@ -89,7 +89,7 @@ fn source_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Ope
     let (filtered, split) = (one.clone(), one);
     vec![
         decode("decode an update", table, count),
-        decode("pass over an update of another table", &other, 0),
+        decode("skip an update of another table", &other, 0),
         operation("decide a row by its filter", count, move || {
             for _ in 0..count {
                 let decided = filter.evaluate(black_box(&filtered)).expect("a row of the table");

@@ -25,7 +25,7 @@ use crate::core::fault::Fault;
 use crate::telemetry::terminal;
 
 /// Timeout for an answer. It exceeds the shell's own limits: 10 s, or 35 s for commands that check databases.
-const RESPONSE_MAX: Duration = Duration::from_secs(40);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The prompt while a job's text is typed.
 const PROMPT_TEXT: &str = "... ";
 
@@ -191,7 +191,7 @@ impl Peer {
 
 async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer does not answer");
-    timeout(RESPONSE_MAX, work).await.map_err(late)?
+    timeout(RESPONSE_TIMEOUT, work).await.map_err(late)?
 }
 
 /// An answer is complete when it ends with the prompt at the start of a line.

@@ -225,11 +225,11 @@ impl Session {
     }
 
     fn with_origin<'a>(&self, statement: &'a [u8]) -> Cow<'a, [u8]> {
-        let new_controller = |word: &&str| {
+        let begins_with = |word: &&str| {
             let start = statement.get(..word.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
         };
-        if self.origin.is_local() || !DEFINING.iter().any(new_controller) {
+        if self.origin.is_local() || !DEFINING.iter().any(begins_with) {
             return Cow::Borrowed(statement);
         }
         Cow::Owned([self.origin.comment().as_bytes(), statement].concat())

@@ -86,11 +86,11 @@ async fn connect(endpoint: &Endpoint, seed: &str) -> Result<Option<Stream>, Tran
 /// inconclusive, and is not an error.
 async fn check_addresses(endpoint: &Endpoint, seed: &str, mut stream: Stream) -> Result<(), Fault> {
     let own = endpoint.advertise_addr().to_string();
-    let context = async {
+    let call_back = async {
         stream.send(&Request::CallBack { address: own.clone() }).await?;
         stream.recv::<Response>().await
     };
-    let Ok(Ok(Response::CalledBack { is_reached, address })) = timeout(CALL_BACK_TIMEOUT, context).await else {
+    let Ok(Ok(Response::CalledBack { is_reached, address })) = timeout(CALL_BACK_TIMEOUT, call_back).await else {
         return Ok(());
     };
     let (found, peer) = if !is_reached {

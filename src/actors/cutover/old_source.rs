@@ -24,14 +24,14 @@ pub(super) fn is_watched_locally(peer: &PeerHandle, record: &JobRecord, cutover:
 }
 
 fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
-    let is_looped_back = || {
+    let is_failed_back = || {
         let table = peer.jobs().view();
         let back = table
             .get(&failback_name(&record.name))
             .and_then(|back| Cutover::current(back));
         back.is_some_and(|back| back.instance == cutover.failback_instance() && back.phase >= CutoverPhase::Committed)
     };
-    cutover.phase >= CutoverPhase::Committed && cutover.incarnation == record.incarnation && !is_looped_back()
+    cutover.phase >= CutoverPhase::Committed && cutover.incarnation == record.incarnation && !is_failed_back()
 }
 
 pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cutover) {

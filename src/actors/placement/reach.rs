@@ -85,7 +85,7 @@ impl Prober {
         self.reach.cancel_probes();
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The running probes, at most `reach::ATTEMPTS_MAX`. Dropping the set aborts them when this task ends.
+        // The running probes, at most `reach::CONCURRENT_PROBES_MAX`. Dropping the set aborts them when this task ends.
         let mut tries: JoinSet<(String, bool)> = JoinSet::new();
         loop {
             tokio::select! {

@@ -30,7 +30,7 @@ const SOURCES_MAX: usize = 3;
 /// How long each candidate peer may take to connect. If it takes longer, its link is too slow to justify moving the sink there.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the owner waits for all answers.
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a function that asks other peers whether they could run the job with its current spec. The function yields the
 /// highest-ranked peer that can.
@@ -53,7 +53,7 @@ pub(crate) fn find_better_peer(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerCon
             let questions = others.filter_map(|(id, _)| {
                 let (me, address, name) = (&me, me.address_of(&id)?, name_of(&roster, &id));
                 Some(async move {
-                    let answer = timeout(RESPONSE_MAX, me.endpoint().request(address, question)).await;
+                    let answer = timeout(RESPONSE_TIMEOUT, me.endpoint().request(address, question)).await;
                     matches!(answer, Ok(Ok(Response::Serves { is_able: true }))).then_some(name)
                 })
             });

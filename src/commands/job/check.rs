@@ -234,7 +234,7 @@ mod tests {
             "binlog_format",
             "STATEMENT",
             "ROW",
-            "SET PERSIST binlog_format = 'ROW'; -- then let the clients connect anew, all of them that write to it",
+            "SET PERSIST binlog_format = 'ROW'; -- then reconnect every client that writes to any table of this server",
         );
         checks.add(Side::Source, "sh-1", [bad]);
         let view = CheckView::new("orders", "sh-1", checks);

@@ -589,12 +589,12 @@ pub(crate) mod tests {
         let twice = folded(&[partial(Some(1)), partial(Some(2))]);
         assert_eq!(twice.partials, [(image(None), Some(image(Some(2))))]);
         assert!(twice.is_uncountable && !folded(&[partial(Some(1))]).is_uncountable);
-        let restarted = folded(&[partial(None), insert(1, 3)]);
+        let reinserted = folded(&[partial(None), insert(1, 3)]);
         let whole = PartialRow {
             row: row(1, 3),
             present: vec![0b11].into(),
         };
-        assert_eq!(restarted.partials, [(image(None), Some(whole))]);
+        assert_eq!(reinserted.partials, [(image(None), Some(whole))]);
         assert_eq!(
             folded(&[update((1, 1), (1, 2)), partial(Some(3))]).updates,
             [(row(1, 1), row(1, 3))]

@@ -1,7 +1,7 @@
 //! A job's two accounts and the minimum privileges that each needs, as SQL (`peer grants`).
 //!
 //! Derived from the job file alone, because the accounts may not exist yet. `mysql::preflight` checks privileges against the same
-//! lists, and the test bed runs the printed statements, so the output, the checks and the actual requirements cannot drift apart.
+//! lists, and the tests run the printed statements, so the output, the checks and the actual requirements cannot drift apart.
 
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};

@@ -265,11 +265,11 @@ impl World {
         let running = self.drivers[at]
             .take()
             .filter(|(_, step)| *step != CutoverStep::End && !self.fault(25));
-        let failover_error = || {
+        let taken_over = || {
             self.published(switch)
                 .map(|state| (state.clone(), CutoverStep::of(state.phase)))
         };
-        if let Some((mut state, step)) = running.or_else(failover_error) {
+        if let Some((mut state, step)) = running.or_else(taken_over) {
             let next = match self.perform(switch, &mut state, &step) {
                 Some(outcome) => step.next(outcome, &self.options),
                 None => step,

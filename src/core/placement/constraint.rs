@@ -365,7 +365,7 @@ fn compare(left: &str, right: &str) -> Option<Ordering> {
 
 thread_local! {
     /// Cache of recently compiled patterns, newest last. Errors are cached too, because a failed compilation takes just as long.
-    static FAILURE_WINDOW: RefCell<Vec<(String, Result<Regex, regex::Error>)>> = const { RefCell::new(Vec::new()) };
+    static PATTERN_CACHE: RefCell<Vec<(String, Result<Regex, regex::Error>)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Returns the compiled pattern, from the cache if possible. The result depends only on the text.
@@ -375,7 +375,7 @@ fn pattern_of(pattern: &str) -> Result<Regex, regex::Error> {
             "the pattern is longer than {PATTERN_BYTES_MAX} bytes"
         )));
     }
-    FAILURE_WINDOW.with_borrow_mut(|remembered| {
+    PATTERN_CACHE.with_borrow_mut(|remembered| {
         if let Some((_, compiled)) = remembered.iter().find(|(text, _)| text == pattern) {
             return compiled.clone();
         }

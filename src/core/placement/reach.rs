@@ -2,7 +2,7 @@
 //!
 //! A database is probed only if a running job uses it and has a constraint on it. The probe logs in with that job's account.
 //! `actors::placement::reach` keeps this state and opens the sessions. At most `DATABASES_MAX` databases are tracked, with
-//! `ATTEMPTS_MAX` concurrent probes.
+//! `CONCURRENT_PROBES_MAX` concurrent probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,12 +28,13 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const DATABASES_MAX: usize = 30;
 /// Maximum length of a probed address: a host name of 253 bytes and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
-pub(crate) const ATTEMPTS_MAX: usize = 4;
+pub(crate) const CONCURRENT_PROBES_MAX: usize = 4;
 
 // All addresses, with quotes and commas, must fit in one gossip value. A reachable database must be probed again before its
 // result expires, even if all other probes time out.
 const _: () = assert!(DATABASES_MAX * (ADDRESS_BYTES_MAX + 3) + 2 <= 8 * 1024);
-const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / ATTEMPTS_MAX + 2) as u64 * PROBE_TIMEOUT.as_secs() < RECENT.as_secs());
+const _: () =
+    assert!(AGAIN.as_secs() + (DATABASES_MAX / CONCURRENT_PROBES_MAX + 2) as u64 * PROBE_TIMEOUT.as_secs() < RECENT.as_secs());
 
 /// Everything that is needed to log in to a source or a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,9 +157,9 @@ impl ReachabilityTable {
         }
     }
 
-    /// Returns the most overdue database to probe; `None` if none is due or `ATTEMPTS_MAX` probes are running.
+    /// Returns the most overdue database to probe; `None` if none is due or `CONCURRENT_PROBES_MAX` probes are running.
     pub(crate) fn next(&mut self, now: Duration) -> Option<(String, ServerLogin)> {
-        if self.entries.values().filter(|entry| entry.is_busy).count() >= ATTEMPTS_MAX {
+        if self.entries.values().filter(|entry| entry.is_busy).count() >= CONCURRENT_PROBES_MAX {
             return None;
         }
         let due = self
@@ -252,7 +253,7 @@ mod tests {
         let hosts: Vec<String> = (0..100).map(|n| format!("h{n:03}")).collect();
         let mut reach = reachability_table(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
         let busy: Vec<String> = std::iter::from_fn(|| reach.next(SECOND).map(|(address, _)| address)).collect();
-        assert_eq!(busy.len(), ATTEMPTS_MAX);
+        assert_eq!(busy.len(), CONCURRENT_PROBES_MAX);
         for _ in 0..100 {
             let done: Vec<String> = reach.entries.keys().cloned().collect();
             done.iter().for_each(|address| reach.record_probe(address, true, SECOND));

@@ -146,8 +146,8 @@ impl TableSchema {
 
     /// Returns the names of the table's key columns in lower case; empty for a keyless table.
     pub fn key_names(&self) -> Vec<String> {
-        let for_key = self.key.iter().flat_map(|key| &key.columns);
-        for_key.map(|at| self.columns[*at].name.to_lowercase()).collect()
+        let key_columns = self.key.iter().flat_map(|key| &key.columns);
+        key_columns.map(|at| self.columns[*at].name.to_lowercase()).collect()
     }
 }
 

@@ -78,6 +78,15 @@ pub async fn create_sql(session: &mut Session, name: &TableName) -> Result<Optio
     }
 }
 
+/// Whether the session can see a table or view of this name.
+pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.TABLES WHERE {}",
+        quote::table_condition(name)
+    );
+    Ok(session.first::<u32>(sql).await?.is_some())
+}
+
 /// Restores the settings that `BEGIN_PRINTING` saved, and returns the outcome.
 async fn restore_session_settings<T>(session: &mut Session, outcome: Result<T, Error>) -> Result<T, Error> {
     if !outcome.as_ref().is_err_and(Error::is_connection_gone) {

@@ -241,14 +241,6 @@ pub(crate) async fn tables_in_schema(session: &mut Session, schema: &str) -> Res
         .await
 }
 
-pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
-    let sql = format!(
-        "SELECT 1 FROM information_schema.TABLES WHERE {}",
-        quote::table_condition(name)
-    );
-    Ok(session.first::<u32>(sql).await?.is_some())
-}
-
 /// Whether the schema holds peer's own tables (docs/algorithms/fenced-commit.md).
 pub(crate) async fn is_meta_schema(session: &mut Session, schema: &str) -> Result<bool, Error> {
     Ok(own_schemas(session).await?.iter().any(|own| own == schema))

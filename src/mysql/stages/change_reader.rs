@@ -142,7 +142,7 @@ mod tests {
         let (frames, acks) = accepted.unwrap().stream.split();
         let (_to_source, mut arriving) = opened.unwrap().split();
 
-        let (events_out, processed) = channel(1 << 20, 100);
+        let (events_out, events_in) = channel(1 << 20, 100);
         let (out, items) = channel(1 << 20, 100);
         let (_heartbeats, heartbeat) = watch::channel(Default::default());
         let prepared = watch::Sender::new(TransactionSet::default());
@@ -174,7 +174,7 @@ mod tests {
             projector: Projector::new(source, &[]).unwrap(),
             minimal: ImageMinimizer::new(&[], watch::Sender::default().subscribe()),
             series: CopySeries::new("list"),
-            events: processed,
+            events: events_in,
             heartbeats: heartbeat,
             prepared,
             out,

@@ -419,7 +419,7 @@ impl SourceStages {
         });
         let mut merging = pin!(merging);
         tokio::select! {
-            processed = &mut merging => processed,
+            result = &mut merging => result,
             (error, queue) = join_next(&mut reading) => {
                 // Events read before the error are still sent to the target, so the target stops right before the failed
                 // transaction.

@@ -208,11 +208,11 @@ async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) 
     {
         return Ok(false);
     }
-    let present = table.on_target();
-    let found = inspect::known_columns(session, std::slice::from_ref(&present.name))
+    let on_target = table.on_target();
+    let found = inspect::known_columns(session, std::slice::from_ref(&on_target.name))
         .await?
-        .remove(&present.name);
-    Ok(!found.is_some_and(|found| compatibility::is_wider(&present.columns, &found)))
+        .remove(&on_target.name);
+    Ok(!found.is_some_and(|found| compatibility::is_wider(&on_target.columns, &found)))
 }
 
 /// What a statement does to the source's table.

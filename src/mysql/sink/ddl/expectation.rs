@@ -56,8 +56,8 @@ pub(super) async fn predict(
     statement: &TargetStatement,
     attempt: &Attempt,
 ) -> Result<DdlExpectation, Error> {
-    let present = before.on_target();
-    let now = definition(session, &present.name).await?;
+    let on_target = before.on_target();
+    let now = definition(session, &on_target.name).await?;
     let current_hash = hash(&now);
     let lines = if needs_effect(attempt, &current_hash) {
         before_and_after(session, at, before, after).await?
@@ -70,7 +70,7 @@ pub(super) async fn predict(
         (TakeoverDecision::Unclear, _) => {
             return Err(unknown_outcome_error(
                 &at.ddl,
-                &present.name,
+                &on_target.name,
                 &now,
                 lines.map(|(_, after)| after),
             ));
@@ -78,11 +78,11 @@ pub(super) async fn predict(
         (_, Attempt::Begun { after, .. }) => after.clone(),
         (TakeoverDecision::Done, _) => None,
         (TakeoverDecision::Run, _) => {
-            let present = TableSchema {
+            let on_target = TableSchema {
                 create_sql: now,
-                ..present.into_owned()
+                ..on_target.into_owned()
             };
-            expected(session, &at.meta, &present, &statement.text, &statement.session).await?
+            expected(session, &at.meta, &on_target, &statement.text, &statement.session).await?
         }
     };
     Ok(DdlExpectation {
@@ -148,14 +148,14 @@ fn hash(definition: &str) -> String {
 async fn expected(
     session: &mut Session,
     meta: &Meta,
-    present: &TableSchema,
+    on_target: &TableSchema,
     text: &[u8],
     source: &DdlSession,
 ) -> Result<Option<String>, Error> {
     let trying = async {
         let mut shadows = Shadows::acquire(session, meta).await?;
-        let found = shadows.outcome(present, text, source).await;
-        shadows.abort(&present.name).await?;
+        let found = shadows.outcome(on_target, text, source).await;
+        shadows.abort(&on_target.name).await?;
         found
     };
     let found = ignore_refusal(trying.await)?.flatten();

@@ -14,9 +14,9 @@ use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect::table_exists;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
-use crate::mysql::source::tables::table_exists;
 
 /// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by the job's
 /// restart count at the time of the pause.

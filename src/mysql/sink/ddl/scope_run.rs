@@ -21,7 +21,7 @@ use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::core::table::{compatibility, foreign_key};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect;
+use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
@@ -30,7 +30,6 @@ use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::{create, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::TargetTables;
-use crate::mysql::source::tables::table_exists;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
 /// table are blocked during this wait.

@@ -11,11 +11,10 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{definition, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect;
+use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::{create, ddl_session};
-use crate::mysql::source::tables::table_exists;
 
 /// Creates the empty staging table for `table`. If `keeps_form` is true, the staging table gets the live table's columns and
 /// indexes, which may include some that the source lacks. `present` lists the job's tables on the target.

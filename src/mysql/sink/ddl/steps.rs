@@ -19,7 +19,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{definition, foreign_key};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect;
+use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::alteration::{self, Alteration};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
@@ -29,7 +29,6 @@ use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::ddl::{foreign_indexes, mapped, staging};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
-use crate::mysql::source::tables::table_exists;
 use tracing::{info, warn};
 
 /// The plan that `run` prepared before the first step.

@@ -15,11 +15,10 @@ use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::core::table::{compatibility, reshape};
 use crate::mysql::error::Error;
-use crate::mysql::schema::inspect;
+use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::{counters, ddl_session, foreign_charsets};
-use crate::mysql::source::tables::table_exists;
 use crate::mysql::storage_engine::non_innodb_engine;
 use crate::mysql::{preflight, quote};
 
