@@ -1,9 +1,13 @@
 //! The servers that `scripts/mysql` starts: their defaults, and their isolation from each other.
 
+use std::collections::BTreeSet;
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::Command;
 
 use mysql_async::prelude::Queryable;
 
+use crate::support::guard;
 use crate::support::servers::{self, servers};
 
 /// At startup, MySQL and MariaDB delete every `#sql*` file in their `tmpdir`. If that directory is shared, the queries of a running
@@ -31,4 +35,35 @@ async fn servers_have_the_vendors_default_collations() {
         let query = format!("SELECT @@collation_server = '{collation}'");
         assert_eq!(server.number(&query).await, 1, "{series} should default to {collation}");
     }
+}
+
+fn reserve_ports(command: &mut Command, count: u16) -> u16 {
+    let output = command.arg(count.to_string()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
+}
+
+fn port_allocator() -> Command {
+    Command::new(guard::script("parts/reserve-ports"))
+}
+
+#[test]
+fn concurrent_port_reservations_do_not_overlap() {
+    let threads = [(); 16].map(|()| std::thread::spawn(|| reserve_ports(&mut port_allocator(), 3)));
+    let first_ports = threads.map(|thread| thread.join().unwrap());
+    let ports: BTreeSet<u16> = first_ports.into_iter().flat_map(|first| first..first + 3).collect();
+    assert_eq!(ports.len(), 48);
+}
+
+#[test]
+fn port_reservation_skips_a_port_in_use() {
+    let first = reserve_ports(&mut port_allocator(), 4);
+    let _listener = TcpListener::bind(("127.0.0.1", first + 1)).unwrap();
+    let cache = tempfile::tempdir().unwrap();
+    std::fs::create_dir(cache.path().join("peer")).unwrap();
+    std::fs::write(cache.path().join("peer/next-port"), format!("{first}\n")).unwrap();
+    assert_eq!(
+        reserve_ports(port_allocator().env("XDG_CACHE_HOME", cache.path()), 2),
+        first + 2
+    );
 }

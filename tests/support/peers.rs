@@ -329,7 +329,6 @@ impl TestPeer {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
             let _ = child.wait();
-            forget(child.id());
         }
     }
 
@@ -352,11 +351,9 @@ impl TestPeer {
     /// Waits for the end of a peer that was told to end.
     pub fn await_exit(&mut self) -> std::process::ExitStatus {
         let mut child = self.child.take().expect("running");
-        let status = until(&format!("{} ends as it was told", self.name), Duration::from_secs(20), || {
+        until(&format!("{} ends as it was told", self.name), Duration::from_secs(20), || {
             child.try_wait().expect("wait")
-        });
-        forget(child.id());
-        status
+        })
     }
 
     /// Starts it again with the same arguments and data_dir (ports differ).
@@ -405,11 +402,6 @@ impl TestPeer {
 
 fn pid_file(pid: u32) -> PathBuf {
     guard::folder().join(format!("{pid}.pid"))
-}
-
-/// The process is gone: its id may become another's, which the guard must not end.
-fn forget(pid: u32) {
-    let _ = fs::remove_file(pid_file(pid));
 }
 
 impl Drop for TestPeer {
