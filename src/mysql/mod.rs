@@ -1,5 +1,6 @@
 //! Everything that talks to a database.
 
+pub mod activity;
 mod address_check;
 pub mod canonical;
 pub(crate) mod credentials;

@@ -242,17 +242,16 @@ async fn progress_shows_what_committed_after_a_killed_connection() {
         .expect("locked");
     let group = fixture.group(11, vec![insert(1, 1)]);
     let turn = tokio::spawn(async move { target.apply_group(&group).await });
-    let waiting = format!(
-        "SELECT COUNT(*) FROM information_schema.processlist p JOIN {}.session s ON s.connection_id = p.id WHERE p.command = 'Query'",
-        fixture.schema.meta
-    );
-    support::wait::until_async("the turn to wait for progress", Duration::from_secs(5), || async {
-        (server.number(&waiting).await == 1).then_some(())
-    })
-    .await;
     let victim = server
         .number(&format!("SELECT connection_id FROM {}.session", fixture.schema.meta))
         .await;
+    support::wait::until_async("the turn to wait for progress", Duration::from_secs(5), || async {
+        server
+            .sessions(|process| process.id == victim && process.command == "Query")
+            .await
+            .pop()
+    })
+    .await;
     server.run(&[&format!("KILL {victim}")]).await;
     let error = turn.await.expect("no panic").expect_err("killed");
     assert!(error.is_connection_gone(), "{error:?}");

@@ -8,9 +8,8 @@ use serde_json::Value;
 use support::cluster::TestCluster;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Builds of indexes that wait for a reader.
-const BUILDING: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table metadata lock' \
-                        AND info LIKE 'ALTER TABLE `{}`%'";
+/// The start of the statement that builds the indexes.
+const INDEX_BUILD: &str = "ALTER TABLE `{}`";
 
 /// Rows of a table that is large enough to get its indexes late.
 const LARGE: u32 = 130_000;
@@ -141,7 +140,7 @@ fn p3_new_owner_finishes_the_deferred_indexes() {
     remove_rate_limit(&cluster);
     await_indexing(&cluster);
     support::wait::until("the target works on the indexes", LIMIT, || {
-        (cluster.target_number(BUILDING) == 1).then_some(())
+        (cluster.target_lock_waiters(INDEX_BUILD).len() == 1).then_some(())
     });
     kill_sink(&mut cluster);
     drop(reader);
@@ -186,7 +185,7 @@ fn copy_only_job_is_done_only_after_its_indexes_are_built() {
     cluster.await_state("paused");
     // The server looks each second whether the session that waits is still there.
     support::wait::until("its ALTER has ended too", Duration::from_secs(10), || {
-        (cluster.target_number(BUILDING) == 0).then_some(())
+        cluster.target_lock_waiters(INDEX_BUILD).is_empty().then_some(())
     });
     cluster.job_command("resume");
     await_indexing(&cluster);

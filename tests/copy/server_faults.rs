@@ -16,6 +16,7 @@ use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
 use support::copy::CopyFixture;
+use support::process_list::Process;
 use support::servers::{Server, servers, start};
 use support::target::database;
 use support::wait::until_async;
@@ -46,10 +47,7 @@ async fn start_delayed_commit(server: Server, statement: String, tasks: &mut Joi
     until_async(
         "a commit that waits for its acknowledgement",
         Duration::from_secs(20),
-        || async {
-            let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'";
-            (server.number(waiting).await == 1).then_some(())
-        },
+        || async { (server.sessions(Process::awaits_semisync_ack).await.len() == 1).then_some(()) },
     )
     .await;
 }
@@ -83,13 +81,13 @@ async fn chunk_waits_for_a_delayed_commit(server: Server) {
     assert_eq!(early.by_key.len(), 5, "read without the wait, the row is missing");
     {
         let mut waiting = std::pin::pin!(fixture.await_visibility());
-        let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT WAIT_FOR_EXECUTED%' AND TIME > 0";
+        let is_blocked = |process: &Process| process.statement.starts_with("SELECT WAIT_FOR_EXECUTED") && process.seconds > 0;
         let blocked = until_async("the reader waits on the server", Duration::from_secs(20), || async {
-            (server.number(sql).await > 0).then_some(())
+            server.sessions(is_blocked).await.pop()
         });
         tokio::select! {
             () = &mut waiting => panic!("the wait ended before the transaction was visible"),
-            () = blocked => {}
+            _ = blocked => {}
         }
         release(server, &mut held).await;
         waiting.await;

@@ -17,6 +17,7 @@ use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::session;
 use support::cluster::TestCluster;
+use support::process_list::Process;
 use support::schema::TestSchema;
 use support::servers::{Server, servers};
 use support::target::database;
@@ -284,17 +285,45 @@ async fn writers_do_not_queue_behind_a_pending_table_lock() {
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
+async fn keyless_table_is_read_while_a_statement_contains_an_emoji() {
+    support::servers::use_pair("9.7", "9.7");
+    servers().source.start_statement_with_emoji().await;
+    assert_keyless_table_is_read_under_lock().await;
+}
+
+/// With this option and without the Performance Schema, `SHOW PROCESSLIST` returns neither a row nor a warning.
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn keyless_table_is_read_when_show_processlist_is_empty() {
+    support::servers::use_pair_with(("9.7", &["--performance-schema-show-processlist=ON"]), "9.7");
+    assert_keyless_table_is_read_under_lock().await;
+}
+
+async fn assert_keyless_table_is_read_under_lock() {
+    let schema = TestSchema::new("lockedread").await;
+    let source = servers().source;
+    let bag = keyless_table(&schema).await;
+    source.run(&[&format!("INSERT INTO {} VALUES (1)", bag.name)]).await;
+    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
+    let outcome = reader.read_keyless(&bag, 1 << 20, true).await.unwrap();
+    assert!(
+        matches!(&outcome, ReadOutcome::Rows(read) if read.rows.len() == 1),
+        "{outcome:?}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
 async fn frozen_peer_loses_its_table_lock() {
     let schema = TestSchema::new("frozenlock").await;
     let source = servers().source;
     let bag = keyless_table(&schema).await;
     let table = &bag.name;
     let mut reader = ChunkReader::open(&database(source)).await.unwrap();
-    let locks =
-        "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep' AND info LIKE 'SELECT SLEEP(GREATEST(%'";
+    let holds_lock = |process: &Process| process.state == "User sleep" && process.statement.starts_with("SELECT SLEEP(GREATEST(");
     let mut reading = Box::pin(reader.read_keyless(&bag, 1 << 20, true));
     // The reader gets no time of the processor from the moment at which it has the lock.
-    while source.number(locks).await == 0 {
+    while source.sessions(holds_lock).await.is_empty() {
         let step = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context)));
         assert!(step.await.is_pending(), "the table was never locked");
         tokio::time::sleep(Duration::from_micros(200)).await;

@@ -3,4 +3,5 @@
 mod failover;
 mod groups;
 mod moves;
+mod process_list;
 mod switch;

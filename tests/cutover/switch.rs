@@ -154,6 +154,22 @@ fn p1_switch_and_failback_work_to_8_4_without_gtids() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn switch_succeeds_while_statements_contain_an_emoji() {
+    servers::use_pair("9.7", "9.7");
+    let sites = TestCluster::builder("emoji").site_tables().one_peer().build();
+    for server in &sites.servers {
+        sites.runtime.block_on(server.start_statement_with_emoji());
+    }
+    prepare_switch(&sites, false);
+    // Without the Performance Schema, the server cannot show that the open transaction has written nothing.
+    sites.assert_refused(&["switch", "0-1", "--wait-for-quiet", "--timeout", "4s"], "open transaction");
+    sites.cli(&["switch", "0-1"]);
+    sites.on_site(1, &["INSERT INTO {}.t VALUES (1, 'a')"]);
+    sites.await_site_equal(&sites.servers[1]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn switch_migrates_a_mysql_5_7_trigger() {
     servers::use_pair("5.7", "8.4");
     let sites = TestCluster::builder("trigger").site_tables().peer_per_site().build();

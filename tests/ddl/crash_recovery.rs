@@ -69,9 +69,7 @@ fn await_equal(cluster: &TestCluster) {
 /// Waits until the target has begun a change of this cluster's tables and waits for a lock.
 fn await_waiting(cluster: &TestCluster) {
     until("the target works on the change", LIMIT, || {
-        let sql = "SELECT COUNT(*) FROM information_schema.processlist \
-                   WHERE state LIKE 'Waiting for table metadata lock' AND info LIKE '%{}%'";
-        (cluster.target_number(sql) > 0).then_some(())
+        cluster.target_lock_waiters("{}").pop()
     });
 }
 
@@ -120,9 +118,7 @@ fn p3_unexpected_definition_after_a_crash_stops_the_job() {
     ]);
     await_waiting(&cluster);
     cluster.peers.peer_mut("one").kill();
-    let waiting =
-        "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for table metadata lock' AND info LIKE '%{}%'";
-    cluster.on_target(&[&format!("KILL {}", cluster.target_number(waiting))]);
+    cluster.on_target(&[&format!("KILL {}", cluster.target_lock_waiters("{}")[0])]);
     drop(lock);
     cluster.on_target(&["ALTER TABLE {}.t ADD COLUMN other INT"]);
     cluster.peers.peer_mut("one").restart(None);

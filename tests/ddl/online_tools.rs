@@ -149,12 +149,9 @@ async fn cut_over(server: Server, schema: &str) {
 }
 
 /// Waits until so many sessions wait for a lock on a table of the schema.
-async fn await_waiting(server: Server, schema: &str, sessions: u64) {
-    let sql = format!(
-        "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock' AND info LIKE '%{schema}%'"
-    );
+async fn await_waiting(server: Server, schema: &str, sessions: usize) {
     let start = std::time::Instant::now();
-    while server.number(&sql).await < sessions {
+    while server.metadata_lock_waiters(schema).await.len() < sessions {
         assert!(start.elapsed() < LIMIT, "{sessions} sessions wait");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

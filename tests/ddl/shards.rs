@@ -125,9 +125,8 @@ fn same_named_jobs_do_not_kill_each_others_ddl() {
     let change = ["ALTER TABLE {}.t ADD c INT", "INSERT INTO {}.t (id, v) VALUES (1, 'a')"];
     let reader = blocked.read_on_target("t");
     blocked.on_source(&change);
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock' AND info LIKE '%{}%'";
     until("the schema change waits for the reader", Duration::from_secs(60), || {
-        (blocked.target_number(waiting) > 0).then_some(())
+        blocked.target_lock_waiters("{}").pop()
     });
     free.on_source(&change);
     free.await_rows(servers().target, "1a");

@@ -64,7 +64,7 @@ freeze_owner_in_transaction() {
     owner=$(owner_of sink)
     exec {lock}> >(scripts/mysql client "$work/target" -n "$schema" >/dev/null)
     echo "BEGIN; SELECT * FROM accounts FOR UPDATE;" >&"$lock"
-    await 10 "the sink's transaction waits for a row" open_transactions "LOCK WAIT"
+    await 10 "the sink's transaction waits for a row" has_lock_waits
     epoch=$(epoch_now)
     fault "SIGSTOP to $owner inside an open transaction"
     signal_peer STOP "$owner"
@@ -89,7 +89,7 @@ case_freeze_sink() {
 }
 epoch_now() { target_sql "SELECT epoch FROM $meta.fence"; }
 has_newer_epoch() { (($(epoch_now) > $1)); }
-open_transactions() { (($(target_sql "SELECT COUNT(*) FROM information_schema.innodb_trx WHERE trx_state = '$1'") > 0)); }
+has_lock_waits() { [[ $(target_sql "SHOW ENGINE INNODB STATUS") == *"TRX HAS BEEN WAITING"* ]]; }
 
 # Its site-mates reach neither the sink peer nor the target: the owner keeps the job and carries on when it is healed.
 case_partition_with_target() {
@@ -381,7 +381,7 @@ case_no_fence() {
     signal_peer CONT "$successor"
     touch "$case_dir/is-judged"
 }
-no_lock_waits() { ! open_transactions "LOCK WAIT"; }
+no_lock_waits() { ! has_lock_waits; }
 commit_of_older_epoch_is_seen() { ! (check_epochs) && [[ $(<"$case_dir/verdict") == "FAILED: a commit of an older epoch"* ]]; }
 build_no_fence() {
     local folder=${CARGO_TARGET_DIR:-$PWD/target}/no-fence

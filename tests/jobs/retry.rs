@@ -164,8 +164,7 @@ fn job_fails_when_its_reschedule_attempts_are_exhausted() {
 /// Ends the account's connections: who was let in before stays in otherwise.
 async fn end_sessions(server: Server, user: &str) {
     let mut conn = server.conn().await;
-    let ids = format!("SELECT id FROM information_schema.processlist WHERE user = '{user}'");
-    for id in conn.query::<u64, _>(ids).await.unwrap() {
+    for id in server.sessions(|process| process.user == user).await {
         // It may have ended by itself meanwhile.
         let _ = conn.query_drop(format!("KILL {id}")).await;
     }

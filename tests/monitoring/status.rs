@@ -8,6 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
+use support::accounts;
 use support::cluster::TestCluster;
 use support::peers::{PeerGroup, TestPeer};
 use support::servers::{self, servers};
@@ -27,7 +28,31 @@ fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
 #[test]
 #[ignore = "needs MySQL"]
 fn table_lock_is_reported_without_performance_schema() {
-    let cluster = TestCluster::builder("tablelock").tables(&["t"]).one_peer().start();
+    assert_table_lock_is_reported(&TestCluster::builder("tablelock").tables(&["t"]).one_peer().start());
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn table_lock_is_reported_while_a_statement_contains_an_emoji() {
+    let cluster = start_with_process_privilege("9.7");
+    cluster.runtime.block_on(servers().target.start_statement_with_emoji());
+    assert_table_lock_is_reported(&cluster);
+}
+
+/// Starts a job on private servers, with an account that can see the target's other sessions.
+fn start_with_process_privilege(series: &str) -> TestCluster {
+    servers::use_pair(series, series);
+    let cluster = TestCluster::builder("process").tables(&["t"]).one_peer().build();
+    let password = accounts::PASSWORD.replace('\'', "''");
+    cluster.on_target(&[
+        &format!("CREATE USER IF NOT EXISTS {} IDENTIFIED BY '{password}'", accounts::TARGET),
+        &format!("GRANT PROCESS ON *.* TO {}", accounts::TARGET),
+    ]);
+    cluster.start_job();
+    cluster
+}
+
+fn assert_table_lock_is_reported(cluster: &TestCluster) {
     let mut holder: Conn = cluster.runtime.block_on(servers().target.conn());
     cluster
         .runtime
@@ -48,6 +73,23 @@ fn table_lock_is_reported_without_performance_schema() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn status_names_the_oldest_transaction_without_performance_schema() {
+    let cluster = start_with_process_privilege("8.4");
+    let mut holder = cluster.runtime.block_on(servers().target.conn());
+    let lock = cluster.expand("BEGIN; INSERT INTO {}.t VALUES (1, 'uncommitted')");
+    cluster.runtime.block_on(holder.query_drop(lock)).unwrap();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    let status = await_status(
+        cluster.peers.any(),
+        &cluster.job.name,
+        "the holder is named",
+        waits_for(holder.id()),
+    );
+    assert_eq!(status["sink"]["waits_for"]["holder"]["account"], "root@127.0.0.1");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn status_names_the_blocking_session() {
     // The shared servers keep no account of locks.
     let target = servers::start("locks", &["--performance-schema=ON"]);
@@ -56,6 +98,7 @@ fn status_names_the_blocking_session() {
     cluster.submit_other("locks-other", (servers().source, target), "\"snapshot\"", "", &[]);
     let peer = cluster.peers.any();
     cluster.await_job_state("locks-other", "streaming");
+    cluster.runtime.block_on(target.start_statement_with_emoji());
     let holder: Conn = cluster.runtime.block_on(target.conn());
     let session = holder.id();
     let mut holder = Some(holder);

@@ -152,3 +152,17 @@ async fn history_list_length_grows_with_an_open_snapshot() {
     view.disconnect().await.unwrap();
     assert!(grown >= 200, "{grown} after 200 transactions behind a view");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
+async fn checks_pass_while_statements_contain_an_emoji() {
+    crate::support::servers::use_pair("9.7", "9.7");
+    let fixture = CheckFixture::new("emoji").await;
+    servers().source.start_statement_with_emoji().await;
+    servers().target.start_statement_with_emoji().await;
+    let findings = fixture.check(&Case::default()).await;
+    assert!(
+        findings.iter().all(|finding| finding.severity < Severity::Fail),
+        "{findings:#?}"
+    );
+}

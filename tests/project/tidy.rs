@@ -240,6 +240,18 @@ fn source_sessions_are_opened_with_timeouts() {
 }
 
 #[test]
+fn process_list_table_is_queried_in_one_module() {
+    // The query in `positions.rs` runs only on MariaDB.
+    let allowed = ["mysql/activity.rs", "mysql/source/binlog/positions.rs"];
+    let mut sources = sources();
+    sources.retain(|source| !allowed.contains(&source.path.as_str()));
+    let breaches = violations_in(&sources, |_, line| {
+        named(&line.to_lowercase(), &["information_schema.processlist"])
+    });
+    assert_clean("use `mysql::activity`, because this query can fail on MySQL 9.7", &breaches);
+}
+
+#[test]
 fn code_has_no_todos_or_banned_calls() {
     let mut breaches = Vec::new();
     for source in sources() {

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
 use crate::support::peers::PeerGroup;
+use crate::support::process_list::Process;
 use crate::support::servers::{self, Dialect, servers};
 use crate::support::wait::{has_applied, until};
 use crate::support::{accounts, guard};
@@ -332,9 +333,8 @@ fn assert_copy_waits_for_commit(source: &str, plugin: &str) {
     cluster.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
     let (server, insert) = (cluster.source, cluster.expand("INSERT INTO {}.t VALUES (2, 'held')"));
     let held = cluster.runtime.spawn(async move { server.run(&[&insert]).await });
-    let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'";
     until("the commit waits", Duration::from_secs(20), || {
-        (cluster.text(&server, waiting) == "1").then_some(())
+        (cluster.runtime.block_on(server.sessions(Process::awaits_semisync_ack)).len() == 1).then_some(())
     });
     cluster.cli(&["submit", &file]);
     // The job polls one of these status variables for as long as a logged commit is invisible.

@@ -136,6 +136,12 @@ impl TestCluster {
         self.runtime.block_on(servers().target.number(&self.expand(sql)))
     }
 
+    /// Returns the connection IDs of the target's sessions whose statement contains `text` and is waiting for a metadata lock.
+    pub fn target_lock_waiters(&self, text: &str) -> Vec<u64> {
+        self.runtime
+            .block_on(servers().target.metadata_lock_waiters(&self.expand(text)))
+    }
+
     /// One text from a server; empty when there is none.
     pub fn text(&self, server: &Server, sql: &str) -> String {
         let sql = self.expand(sql);

@@ -22,6 +22,7 @@ pub mod line;
 pub mod log;
 pub mod metrics;
 pub mod peers;
+pub mod process_list;
 pub mod programs;
 pub mod random;
 pub mod receivers;

@@ -335,8 +335,8 @@ fn verifying_many_tables_does_not_leak_connections() {
     cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let connections = || -> u64 {
-        let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{user}'");
-        cluster.runtime.block_on(cluster.source.number(&sql))
+        let sessions = cluster.source.sessions(|process| process.user == user);
+        cluster.runtime.block_on(sessions).len() as u64
     };
     let before = connections();
     let (code, report) = verify(&cluster, &[]);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use crate::core::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use crate::core::cutover::server_command::CutoverParams;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
+use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
@@ -278,14 +279,18 @@ impl<'a> LockedDecision<'a> {
     /// definer and is not disconnected, so the variable is set repeatedly until that session has left the routine.
     async fn await_disconnects(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + DISCONNECT_TIMEOUT;
+        let sql = "SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1)";
+        let own_user: String = self.session.first(sql).await?.unwrap_or_default();
+        let is_application_statement = |process: &Process| {
+            matches!(process.command.as_str(), "Query" | "Execute")
+                && ![own_user.as_str(), "system user", "event_scheduler"].contains(&process.user.as_str())
+        };
         loop {
             let sql = "SELECT COUNT(*) FROM performance_schema.events_statements_current WHERE NESTING_EVENT_LEVEL > 0 AND END_EVENT_ID IS NULL";
             let in_routines = self.session.first::<u64>(sql).await?;
-            let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') \
-                       AND USER NOT IN (SUBSTRING_INDEX(CURRENT_USER(), '@', 1), 'system user', 'event_scheduler')";
-            let running = self.session.first::<u64>(sql).await?;
+            let processes = activity::processes(self.session).await?;
             self.session.execute("SET GLOBAL offline_mode = ON").await?;
-            if (in_routines, running) == (Some(0), Some(0)) {
+            if in_routines == Some(0) && !processes.iter().any(is_application_statement) {
                 return Ok(());
             }
             if Instant::now() >= deadline {

@@ -4,6 +4,7 @@
 use crate::core::cutover::definers::{StoredProgram, unfenced};
 use crate::core::cutover::server_command::{Inventory, ObjectKind, ServerObject};
 use crate::core::table::schema::TableName;
+use crate::mysql::activity;
 use crate::mysql::cutover::accounts::{self, text_list};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -108,13 +109,12 @@ async fn inventory_accounts(
         .filter(is_other)
         .filter(|account| privileged.contains(account))
         .collect();
-    let connected = session
-        .rows::<String>("SELECT DISTINCT USER FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%'")
-        .await?;
+    let mut clients = activity::processes(session).await?;
+    clients.retain(|process| !process.command.starts_with("Binlog Dump"));
     inventory.privileged = writers.iter().map(|account| name(account)).collect();
     inventory.connected = writers
         .iter()
-        .filter(|account| connected.contains(&account.name))
+        .filter(|account| clients.iter().any(|client| client.user == account.name))
         .map(|account| name(account))
         .collect();
     // An administrator account is copied only if it is the definer of an object. Roles are not copied; instead, each account is
@@ -150,17 +150,17 @@ pub(super) async fn counters(session: &mut Session, schemas: &[String]) -> Resul
 }
 
 /// Returns whether a transaction is writing to these schemas. If metadata lock instrumentation is unavailable, any
-/// transaction that has written to any schema counts.
+/// transaction that has written to any schema counts, and so does a list of transactions that cannot be read.
 pub(super) async fn has_writers(session: &mut Session, schemas: &[String]) -> Result<bool, Error> {
-    if !session.flavor().has_lock_tables() {
-        let sql = "SELECT EXISTS (SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 0)";
-        return Ok(session.first(sql).await? != Some(false));
+    let sql = "SELECT ENABLED = 'YES' FROM performance_schema.setup_instruments WHERE NAME = 'wait/lock/metadata/sql/mdl'";
+    let is_instrumented = session.flavor().has_lock_tables() && session.first(sql).await? == Some(true);
+    if !is_instrumented {
+        let transactions = activity::transactions(session).await?;
+        return Ok(transactions.is_none_or(|open| open.iter().any(|transaction| transaction.has_written)));
     }
     let sql = format!(
-        "SELECT IF(EXISTS (SELECT 1 FROM performance_schema.setup_instruments WHERE NAME = 'wait/lock/metadata/sql/mdl' AND ENABLED = 'YES'), \
-         EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE' AND OBJECT_SCHEMA IN ({}) \
-         AND LOCK_TYPE NOT IN ('SHARED', 'SHARED_HIGH_PRIO', 'SHARED_READ', 'SHARED_READ_ONLY')), \
-         EXISTS (SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 0))",
+        "SELECT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE' AND OBJECT_SCHEMA IN ({}) \
+         AND LOCK_TYPE NOT IN ('SHARED', 'SHARED_HIGH_PRIO', 'SHARED_READ', 'SHARED_READ_ONLY'))",
         text_list(schemas)
     );
     Ok(session.first(sql).await? != Some(false))

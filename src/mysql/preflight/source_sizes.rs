@@ -10,6 +10,7 @@ use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::table::schema::TableName;
+use crate::mysql::activity;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::source_tables::{ReadableTables, list, schema_list};
@@ -98,9 +99,11 @@ pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants:
     }
     let sql = "SELECT CAST(MAX(COUNT) AS UNSIGNED) FROM information_schema.INNODB_METRICS WHERE NAME = 'trx_rseg_history_len'";
     let length = session.first::<Option<u64>>(sql).await?.flatten().unwrap_or(0);
-    let sql = "SELECT CAST(trx_mysql_thread_id AS UNSIGNED) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id > 0 \
-               ORDER BY trx_started LIMIT 1";
-    let oldest = session.first::<u64>(sql).await?;
+    let transactions = activity::transactions(session).await?.unwrap_or_default();
+    let oldest = transactions
+        .iter()
+        .map(|transaction| transaction.connection_id)
+        .find(|id| *id > 0);
     Ok(history_finding(length, oldest, is_copy(spec)))
 }
 
@@ -115,7 +118,7 @@ fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
             "SELECT * FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = {thread}; \
              -- shows the oldest transaction; wait for it to finish, or ask its owner to end it"
         ),
-        None => "wait for the purge to catch up, since no transaction is open; see SHOW ENGINE INNODB STATUS".to_owned(),
+        None => "wait for the purge to catch up; SHOW ENGINE INNODB STATUS lists any open transactions that delay it".to_owned(),
     };
     Finding::warn(
         ErrorCode::SourcePurgeBacklog,

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use itertools::Itertools;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
@@ -14,6 +15,7 @@ use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
 use crate::core::job::status::{LockHolder, LockWait};
 use crate::flow::sink::meter::{SinkMeter, StallSource};
+use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -21,7 +23,7 @@ use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::registered_session::blocked_commit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for a query. The server itself aborts the query after half this time.
+/// Timeout for a query. The server itself aborts a query of the lock tables after half this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive polls that must find no lock holder before the reported holder is cleared. One poll is not enough,
 /// because a row statement times out after 2 s and is not waiting until it is retried.
@@ -112,39 +114,36 @@ impl LockWatch<'_> {
             Meta::new(&self.spec.meta_schema).table("session"),
             job_condition(self.job)
         );
-        let own: Vec<String> = session.rows::<u64>(own).await?.iter().map(ToString::to_string).collect();
-        if own.is_empty() {
+        let own_ids = session.rows::<u64>(own).await?;
+        if own_ids.is_empty() {
             return Ok(None);
         }
-        let own = own.join(", ");
-        meter.set_cause(StallSource::Target, blocked_commit(session, &own).await?.map(Into::into));
+        let processes = activity::processes(session).await?;
+        let (own, others): (Vec<_>, Vec<_>) = processes.into_iter().partition(|process| own_ids.contains(&process.id));
+        meter.set_cause(StallSource::Target, blocked_commit(&own).map(Into::into));
         let is_instrumented =
             session.flavor().has_lock_tables() && session.first::<bool>("SELECT @@performance_schema").await? == Some(true);
-        let questions = if is_instrumented {
-            vec![row_lock(&own), metadata_lock(&own)]
+        let found = if is_instrumented {
+            find_holder(session, &own_ids).await
         } else {
-            vec![oldest_transaction(&own)]
+            guess_holder(session, &own, &others).await
         };
-        for sql in questions {
-            match session.first::<HolderRow>(sql).await {
-                Ok(None) => {}
-                Ok(Some(found)) => return Ok(Some(wait(found, is_instrumented))),
-                Err(error) if error.is_missing_privilege() => return Ok(Some(unknown_holder(session, is_instrumented).await?)),
-                Err(error) => return Err(error),
-            }
+        match found {
+            Err(error) if error.is_missing_privilege() => unknown_holder(session, is_instrumented).await.map(Some),
+            found => found,
         }
-        if is_instrumented {
-            return Ok(None);
-        }
-        // `LOCK TABLES` and `FLUSH TABLES WITH READ LOCK` open no transaction, so a server without lock instrumentation cannot
-        // show which session ran them.
-        let waiting =
-            format!("SELECT 1 FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND STATE LIKE 'Waiting for % lock'");
-        Ok(session.first::<u64>(waiting).await?.map(|_| LockWait {
-            holder: None,
-            fix: "SHOW FULL PROCESSLIST".into(),
-        }))
     }
+}
+
+/// Asks the Performance Schema who holds a lock that one of the job's sessions is waiting for.
+async fn find_holder(session: &mut Session, own_ids: &[u64]) -> Result<Option<LockWait>, Error> {
+    let own = own_ids.iter().join(", ");
+    for sql in [row_lock(&own), metadata_lock(&own)] {
+        if let Some(holder) = session.first(sql).await? {
+            return Ok(Some(wait(holder, true)));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns a query that finds the holder of a row lock for which any of the sessions in `own` is waiting.
@@ -175,18 +174,49 @@ fn metadata_lock(own: &str) -> String {
     )
 }
 
-/// Returns the fallback query for a server without lock instrumentation. Such a server shows that a session is waiting, but not
-/// for whom. The query therefore reports the oldest open transaction outside the job, which is usually the lock holder.
-fn oldest_transaction(own: &str) -> String {
-    format!(
-        "SELECT /*+ MAX_EXECUTION_TIME({}) */ CAST(holder.ID AS UNSIGNED), holder.USER, SUBSTRING_INDEX(holder.HOST, ':', 1), holder.COMMAND, \
-         CAST(GREATEST(holder.TIME, 0) AS UNSIGNED), COALESCE(UPPER(SUBSTRING_INDEX(LEFT(TRIM(holder.INFO), 20), ' ', 1)), '') \
-         FROM information_schema.INNODB_TRX open JOIN information_schema.PROCESSLIST holder ON holder.ID = open.trx_mysql_thread_id \
-         WHERE holder.ID NOT IN ({own}) AND open.trx_state <> 'LOCK WAIT' AND (\
-         EXISTS (SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id IN ({own}) AND trx_state = 'LOCK WAIT') OR \
-         EXISTS (SELECT 1 FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND STATE LIKE 'Waiting for % lock')) \
-         ORDER BY open.trx_started LIMIT 1",
-        RESPONSE_TIMEOUT.as_millis() / 2
+/// A server without lock instrumentation shows that a session is waiting, but not for whom. This reports the oldest open
+/// transaction outside the job, which is usually the lock holder.
+async fn guess_holder(session: &mut Session, own: &[Process], others: &[Process]) -> Result<Option<LockWait>, Error> {
+    let transactions = activity::transactions(session).await?.unwrap_or_default();
+    let (waiting, running): (Vec<_>, Vec<_>) = transactions.iter().partition(|transaction| transaction.awaits_lock);
+    let is_blocked = |process: &Process| {
+        (process.state.starts_with("Waiting for ") && process.state.ends_with(" lock"))
+            || waiting.iter().any(|transaction| transaction.connection_id == process.id)
+    };
+    if !own.iter().any(is_blocked) {
+        return Ok(None);
+    }
+    let oldest = running
+        .iter()
+        .find_map(|transaction| others.iter().find(|process| process.id == transaction.connection_id));
+    Ok(Some(match oldest {
+        Some(process) => wait(holder_row(process), false),
+        // `LOCK TABLES` and `FLUSH TABLES WITH READ LOCK` open no transaction.
+        None => LockWait {
+            holder: None,
+            fix: "SHOW FULL PROCESSLIST".into(),
+        },
+    }))
+}
+
+fn holder_row(process: &Process) -> HolderRow {
+    let host = process
+        .host
+        .rsplit_once(':')
+        .map_or(process.host.as_str(), |(host, _port)| host);
+    let verb: String = process
+        .statement
+        .trim_start()
+        .chars()
+        .take_while(char::is_ascii_alphabetic)
+        .collect();
+    (
+        process.id,
+        process.user.clone(),
+        host.to_owned(),
+        process.command.clone(),
+        process.seconds,
+        verb.to_uppercase(),
     )
 }
 

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::ids::{Epoch, JobId};
 use crate::core::stable_hash::hex256;
+use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -116,27 +116,25 @@ pub(super) async fn kill_older(
     session.execute(sql).await.map(drop)
 }
 
-/// Returns the likely cause if one of the sessions in `own` has been stuck in a commit for at least 3 s. `own` is a
-/// comma-separated list of connection IDs.
-pub(crate) async fn blocked_commit(session: &mut Session, own: &str) -> Result<Option<String>, Error> {
-    let sql = format!(
-        "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND TIME >= 3 \
-         AND (STATE LIKE '%handler commit%' OR STATE LIKE '%semi-sync%' OR STATE LIKE '%disk%')"
-    );
-    Ok(session.first::<String>(sql).await?.map(|state| {
-        if state.contains("semi-sync") {
-            "a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned()
+/// Returns the likely cause if one of these sessions has been stuck in a commit for at least 3 s.
+pub(crate) fn blocked_commit(processes: &[Process]) -> Option<String> {
+    processes.iter().filter(|process| process.seconds >= 3).find_map(|process| {
+        if process.state.contains("semi-sync") {
+            Some("a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned())
+        } else if process.state.contains("handler commit") || process.state.contains("disk") {
+            Some("the target cannot finish a commit, usually because its disk is full (see its error log)".to_owned())
         } else {
-            "the target cannot finish a commit, usually because its disk is full (see its error log)".to_owned()
+            None
         }
-    }))
+    })
 }
 
 /// Fails with the cause if an earlier owner's session cannot end because its commit is blocked.
 pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
-    let older = older.iter().chain([&0]).map(ToString::to_string).join(", ");
-    blocked_commit(session, &older).await?.map_or(Ok(()), |cause| {
+    let mut processes = activity::processes(session).await?;
+    processes.retain(|process| older.contains(&process.id));
+    blocked_commit(&processes).map_or(Ok(()), |cause| {
         Err(Error::Waiting {
             object: "target".into(),
             found: format!("the job's last commit: {cause}"),

@@ -2,6 +2,7 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
+use crate::mysql::activity;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, inconclusive};
@@ -69,9 +70,11 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     let object = "replication on the target";
     // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
     // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
-    let rows = session.rows::<mysql_async::Row>("SHOW PROCESSLIST").await?;
-    let is_replica = |row: &&mysql_async::Row| row.get::<Option<String>, _>("User").flatten().as_deref() == Some("system user");
-    let threads = rows.iter().filter(is_replica).count();
+    let processes = activity::processes(session).await?;
+    let threads = processes
+        .iter()
+        .filter(|process| process.user == "system user" && process.command != "Daemon")
+        .count();
     if threads > 0 {
         return Ok(Finding::warn(
             ErrorCode::TargetIsReplica,

@@ -4,6 +4,7 @@
 use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
+use crate::mysql::activity;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::grant;
@@ -62,12 +63,12 @@ async fn foreign(session: &mut Session, spec: &JobSpec) -> Result<Vec<String>, E
         return Ok(Vec::new());
     }
     // An account sees its own sessions without any privilege.
-    let rows = session.rows::<mysql_async::Row>("SHOW PROCESSLIST").await?;
+    let processes = activity::processes(session).await?;
+    let user = &spec.sink.endpoint().user;
     let is_own = |conn_id: &u64| {
-        rows.iter().any(|row| {
-            let user = row.get::<Option<String>, _>("User").flatten();
-            row.get::<u64, _>("Id") == Some(*conn_id) && user.as_deref() == Some(spec.sink.endpoint().user.as_str())
-        })
+        processes
+            .iter()
+            .any(|process| process.id == *conn_id && process.user == *user)
     };
     Ok(alive
         .iter()

@@ -18,6 +18,7 @@ use crate::core::row::auto_increment::{counter_column, next_value};
 use crate::core::row::change::{Key, Row};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
+use crate::mysql::activity::{self, Process};
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -527,23 +528,23 @@ impl ChunkReader {
     /// session was still sleeping afterwards. All statements are sent in one packet, so that writers are locked out for one round
     /// trip instead of three.
     async fn begin_view_under_lock(&mut self, sleeping: u32) -> Result<(BinlogPosition, bool), Error> {
-        let sql = format!(
-            "{BEGIN_VIEW}; {}; SELECT COUNT(*) FROM information_schema.processlist WHERE id = {sleeping} AND state = 'User sleep'",
-            self.session.flavor().binlog_status()
-        );
+        let sql = format!("{BEGIN_VIEW}; {}; SHOW PROCESSLIST", self.session.flavor().binlog_status());
         let asking = async |conn: &mut Conn| {
             let mut answers = conn.query_iter(sql).await?;
             answers.collect::<mysql_async::Row>().await?;
             let end = answers.collect::<mysql_async::Row>().await?;
-            let sleeping = answers.collect::<u64>().await?;
-            Ok((end, sleeping))
+            let shown = answers.collect::<Process>().await?;
+            Ok((end, shown))
         };
         let limit = self.session.call_limit();
-        let (mut end, sleeping) = self
+        let (mut end, shown) = self
             .session
             .with_timeout(limit, "opening a snapshot of a locked table", asking)
             .await?;
-        Ok((positions::parse_status(&self.session, end.pop())?, sleeping == [1]))
+        let holds_lock = |process: &Process| process.id == u64::from(sleeping) && process.state == "User sleep";
+        // SHOW PROCESSLIST can omit sessions; see `activity::processes`.
+        let is_locked = shown.iter().any(holds_lock) || activity::processes(&mut self.session).await?.iter().any(holds_lock);
+        Ok((positions::parse_status(&self.session, end.pop())?, is_locked))
     }
 }
 

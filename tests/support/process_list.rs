@@ -1,0 +1,81 @@
+//! The sessions on a server.
+//!
+//! Tests never query `information_schema.PROCESSLIST`: on MySQL 9.7, that fails whenever another test's statement contains an emoji
+//! or a binary string.
+
+use std::time::Duration;
+
+use mysql_async::Row;
+use mysql_async::prelude::Queryable;
+
+use super::servers::Server;
+use super::wait::until_async;
+
+/// A row of `SHOW FULL PROCESSLIST`. NULL becomes an empty string or 0.
+pub struct Process {
+    pub id: u64,
+    pub user: String,
+    pub command: String,
+    pub seconds: u64,
+    pub state: String,
+    pub statement: String,
+}
+
+impl Process {
+    fn from_row(row: &Row) -> Self {
+        let text = |column: &str| {
+            let bytes: Option<Vec<u8>> = row.get(column).expect(column);
+            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+        };
+        Self {
+            id: text("Id").parse().expect("a connection ID"),
+            user: text("User"),
+            command: text("Command"),
+            seconds: text("Time").parse().unwrap_or(0),
+            state: text("State"),
+            statement: text("Info"),
+        }
+    }
+
+    pub fn awaits_semisync_ack(&self) -> bool {
+        self.state.starts_with("Waiting for semi-sync ACK")
+    }
+}
+
+impl Server {
+    /// Returns the connection IDs of the sessions that match.
+    pub async fn sessions(self, matches: impl Fn(&Process) -> bool) -> Vec<u64> {
+        let mut conn = self.conn().await;
+        let rows: Vec<Row> = conn.query("SHOW FULL PROCESSLIST").await.expect("the server answers");
+        conn.disconnect().await.expect("disconnects");
+        assert!(!rows.is_empty(), "the process list lacks even this session");
+        rows.iter()
+            .map(Process::from_row)
+            .filter(matches)
+            .map(|process| process.id)
+            .collect()
+    }
+
+    /// Returns the connection IDs of the sessions whose statement contains `text` and is waiting for a table's metadata lock.
+    pub async fn metadata_lock_waiters(self, text: &str) -> Vec<u64> {
+        self.sessions(|process| process.state == "Waiting for table metadata lock" && process.statement.contains(text))
+            .await
+    }
+
+    /// Leaves a transaction running a statement that utf8mb3 cannot represent. Use it only on a private server.
+    pub async fn start_statement_with_emoji(self) {
+        let mut conn = self.conn().await;
+        let id = u64::from(conn.id());
+        conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.unwrap();
+        tokio::spawn(async move {
+            conn.query_drop(&b"DO '\xF0\x9F\x98\x80', _binary'\xFF', SLEEP(3600)"[..])
+                .await
+        });
+        until_async("the statement runs", Duration::from_secs(20), || async {
+            self.sessions(|process| process.id == id && process.state == "User sleep")
+                .await
+                .pop()
+        })
+        .await;
+    }
+}
