@@ -10,6 +10,9 @@ use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
 const ER_CANNOT_CONVERT_STRING: u16 = 3854;
+/// Has the column names of `SHOW PROCESSLIST`.
+const SELECT_PROCESSES: &str = "SELECT ID AS Id, USER AS User, HOST AS Host, COMMAND AS Command, TIME AS Time, STATE AS State, \
+                                LEFT(INFO, 100) AS Info FROM information_schema.PROCESSLIST";
 
 /// A row of `SHOW PROCESSLIST`. NULL becomes an empty string.
 pub struct Process {
@@ -49,11 +52,17 @@ impl FromRow for Process {
 /// Returns the server's sessions. Without the PROCESS privilege, these are only the account's own.
 ///
 /// `SHOW PROCESSLIST` is the second choice, because with `performance_schema_show_processlist` it silently omits the sessions that
-/// the Performance Schema does not track. Fails with `Error::Unsuitable` rather than return a list that may be incomplete.
-pub async fn processes(session: &mut Session) -> Result<Vec<Process>, Error> {
-    let sql = "SELECT ID AS Id, USER AS User, HOST AS Host, COMMAND AS Command, TIME AS Time, STATE AS State, \
-               LEFT(INFO, 100) AS Info FROM information_schema.PROCESSLIST";
-    if let Some(processes) = rows_if_convertible(session, sql).await? {
+/// the Performance Schema does not track. Use `all_processes` if correctness depends on the absence of a session.
+pub(crate) async fn processes(session: &mut Session) -> Result<Vec<Process>, Error> {
+    match rows_if_convertible(session, SELECT_PROCESSES).await? {
+        Some(processes) => Ok(processes),
+        None => session.rows("SHOW PROCESSLIST").await,
+    }
+}
+
+/// Like `processes`, but fails with `Error::Unsuitable` if the Performance Schema may have omitted a session.
+pub async fn all_processes(session: &mut Session) -> Result<Vec<Process>, Error> {
+    if let Some(processes) = rows_if_convertible(session, SELECT_PROCESSES).await? {
         return Ok(processes);
     }
     let processes = session.rows("SHOW PROCESSLIST").await?;

@@ -20,7 +20,7 @@ async fn busy_server(flags: &[&str]) -> Server {
 
 async fn count_statements(server: Server) -> Result<usize, Error> {
     let mut session = Session::connect(&database(server)).await?;
-    let processes = activity::processes(&mut session).await?;
+    let processes = activity::all_processes(&mut session).await?;
     Ok(processes
         .iter()
         .filter(|process| process.statement.starts_with("DO "))

@@ -160,6 +160,11 @@ async fn checks_pass_while_statements_contain_an_emoji() {
     let fixture = CheckFixture::new("emoji").await;
     servers().source.start_statement_with_emoji().await;
     servers().target.start_statement_with_emoji().await;
+    // The target then has no way to list its sessions, because its Performance Schema is off.
+    servers()
+        .target
+        .run(&["SET GLOBAL performance_schema_show_processlist = ON"])
+        .await;
     let findings = fixture.check(&Case::default()).await;
     assert!(
         findings.iter().all(|finding| finding.severity < Severity::Fail),

@@ -288,7 +288,7 @@ impl<'a> LockedDecision<'a> {
         loop {
             let sql = "SELECT COUNT(*) FROM performance_schema.events_statements_current WHERE NESTING_EVENT_LEVEL > 0 AND END_EVENT_ID IS NULL";
             let in_routines = self.session.first::<u64>(sql).await?;
-            let processes = activity::processes(self.session).await?;
+            let processes = activity::all_processes(self.session).await?;
             self.session.execute("SET GLOBAL offline_mode = ON").await?;
             if in_routines == Some(0) && !processes.iter().any(is_application_statement) {
                 return Ok(());

@@ -109,7 +109,7 @@ async fn inventory_accounts(
         .filter(is_other)
         .filter(|account| privileged.contains(account))
         .collect();
-    let mut clients = activity::processes(session).await?;
+    let mut clients = activity::all_processes(session).await?;
     clients.retain(|process| !process.command.starts_with("Binlog Dump"));
     inventory.privileged = writers.iter().map(|account| name(account)).collect();
     inventory.connected = writers
