@@ -157,10 +157,22 @@ fn p1_switch_and_failback_work_to_8_4_without_gtids() {
 fn switch_succeeds_while_statements_contain_an_emoji() {
     servers::use_pair("9.7", "9.7");
     let sites = TestCluster::builder("emoji").site_tables().one_peer().build();
-    for server in &sites.servers {
-        sites.runtime.block_on(server.start_statement_with_emoji());
+    for (site, server) in sites.servers.iter().enumerate() {
+        add_application(&sites, site, "shop");
+        let application = sites.runtime.block_on(accounts::conn(*server, "shop"));
+        sites.runtime.block_on(server.start_statement_with_emoji_on(application));
     }
     prepare_switch(&sites, false);
+
+    let source = sites.servers[0];
+    let administrator = sites.runtime.block_on(source.start_statement_with_emoji());
+    sites.assert_refused(&["switch", "0-1"], "read_only does not stop root");
+    sites.on_site(0, &[&format!("KILL {administrator}")]);
+    until("the administrator's session ends", Duration::from_secs(20), || {
+        let sessions = source.sessions(|process| process.id == administrator);
+        sites.runtime.block_on(sessions).is_empty().then_some(())
+    });
+
     // Without the Performance Schema, the server cannot show that the open transaction has written nothing.
     sites.assert_refused(&["switch", "0-1", "--wait-for-quiet", "--timeout", "4s"], "open transaction");
     sites.cli(&["switch", "0-1"]);

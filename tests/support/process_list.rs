@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use mysql_async::Row;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
 
 use super::servers::Server;
 use super::wait::until_async;
@@ -63,8 +63,13 @@ impl Server {
     }
 
     /// Leaves a transaction running a statement that utf8mb3 cannot represent. Use it only on a private server.
-    pub async fn start_statement_with_emoji(self) {
-        let mut conn = self.conn().await;
+    /// Returns the connection ID.
+    pub async fn start_statement_with_emoji(self) -> u64 {
+        self.start_statement_with_emoji_on(self.conn().await).await
+    }
+
+    /// The same on a given connection, instead of as root.
+    pub async fn start_statement_with_emoji_on(self, mut conn: Conn) -> u64 {
         let id = u64::from(conn.id());
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.unwrap();
         tokio::spawn(async move {
@@ -76,6 +81,6 @@ impl Server {
                 .await
                 .pop()
         })
-        .await;
+        .await
     }
 }
