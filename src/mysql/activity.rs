@@ -1,7 +1,7 @@
 //! The sessions and open transactions of a server.
 //!
 //! `information_schema.PROCESSLIST` and `INNODB_TRX` hold statements in utf8mb3. While a listed statement contains an emoji or a
-//! binary string, MySQL 9.7 rejects every query of these tables, whichever rows and columns it selects. Older versions do not.
+//! binary string, MySQL 9.7 rejects every query of these tables, whichever rows and columns it selects. MySQL 8.4 does not.
 
 use mysql_async::prelude::FromRow;
 use mysql_async::{FromRowError, Row};
@@ -24,7 +24,7 @@ pub struct Process {
     /// Time in the current state; 0 if it is unknown or negative.
     pub seconds: u64,
     pub state: String,
-    /// The first 100 characters, which may contain row data.
+    /// May contain row data. The functions of this module return only the first 100 characters.
     pub statement: String,
 }
 

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use peer::core::disposition::Disposition;
 use peer::core::table::schema::TableName;
+use peer::mysql::activity::Process;
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
 use support::copy::CopyFixture;
-use support::process_list::Process;
+use support::process_list::awaits_semisync_ack;
 use support::servers::{Server, servers, start};
 use support::target::database;
 use support::wait::until_async;
@@ -47,7 +48,7 @@ async fn start_delayed_commit(server: Server, statement: String, tasks: &mut Joi
     until_async(
         "a commit that waits for its acknowledgement",
         Duration::from_secs(20),
-        || async { (server.sessions(Process::awaits_semisync_ack).await.len() == 1).then_some(()) },
+        || async { (server.sessions(awaits_semisync_ack).await.len() == 1).then_some(()) },
     )
     .await;
 }

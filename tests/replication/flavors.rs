@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
 use crate::support::peers::PeerGroup;
-use crate::support::process_list::Process;
+use crate::support::process_list::awaits_semisync_ack;
 use crate::support::servers::{self, Dialect, servers};
 use crate::support::wait::{has_applied, until};
 use crate::support::{accounts, guard};
@@ -334,7 +334,7 @@ fn assert_copy_waits_for_commit(source: &str, plugin: &str) {
     let (server, insert) = (cluster.source, cluster.expand("INSERT INTO {}.t VALUES (2, 'held')"));
     let held = cluster.runtime.spawn(async move { server.run(&[&insert]).await });
     until("the commit waits", Duration::from_secs(20), || {
-        (cluster.runtime.block_on(server.sessions(Process::awaits_semisync_ack)).len() == 1).then_some(())
+        (cluster.runtime.block_on(server.sessions(awaits_semisync_ack)).len() == 1).then_some(())
     });
     cluster.cli(&["submit", &file]);
     // The job polls one of these status variables for as long as a logged commit is invisible.

@@ -5,55 +5,25 @@
 
 use std::time::Duration;
 
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Row};
+use peer::mysql::activity::Process;
 
 use super::servers::Server;
 use super::wait::until_async;
 
-/// A row of `SHOW FULL PROCESSLIST`. NULL becomes an empty string or 0.
-pub struct Process {
-    pub id: u64,
-    pub user: String,
-    pub command: String,
-    pub seconds: u64,
-    pub state: String,
-    pub statement: String,
-}
-
-impl Process {
-    fn from_row(row: &Row) -> Self {
-        let text = |column: &str| {
-            let bytes: Option<Vec<u8>> = row.get(column).expect(column);
-            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
-        };
-        Self {
-            id: text("Id").parse().expect("a connection ID"),
-            user: text("User"),
-            command: text("Command"),
-            seconds: text("Time").parse().unwrap_or(0),
-            state: text("State"),
-            statement: text("Info"),
-        }
-    }
-
-    pub fn awaits_semisync_ack(&self) -> bool {
-        self.state.starts_with("Waiting for semi-sync ACK")
-    }
+pub fn awaits_semisync_ack(process: &Process) -> bool {
+    process.state.starts_with("Waiting for semi-sync ACK")
 }
 
 impl Server {
     /// Returns the connection IDs of the sessions that match.
     pub async fn sessions(self, matches: impl Fn(&Process) -> bool) -> Vec<u64> {
         let mut conn = self.conn().await;
-        let rows: Vec<Row> = conn.query("SHOW FULL PROCESSLIST").await.expect("the server answers");
+        let rows: Vec<Process> = conn.query("SHOW FULL PROCESSLIST").await.expect("the server answers");
         conn.disconnect().await.expect("disconnects");
         assert!(!rows.is_empty(), "the process list lacks even this session");
-        rows.iter()
-            .map(Process::from_row)
-            .filter(matches)
-            .map(|process| process.id)
-            .collect()
+        rows.into_iter().filter(matches).map(|process| process.id).collect()
     }
 
     /// Returns the connection IDs of the sessions whose statement contains `text` and is waiting for a table's metadata lock.

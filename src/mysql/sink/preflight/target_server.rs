@@ -70,7 +70,14 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     let object = "replication on the target";
     // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
     // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
-    let processes = activity::processes(session).await?;
+    let processes = match activity::all_processes(session).await {
+        Err(Error::Unsuitable {
+            found, expected, fix, ..
+        }) => {
+            return Ok(Finding::warn(ErrorCode::TargetIsReplica, object, found, expected, fix));
+        }
+        result => result?,
+    };
     let threads = processes
         .iter()
         .filter(|process| process.user == "system user" && process.command != "Daemon")
