@@ -155,7 +155,7 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     let listeners = Listeners::bind(&config).await?;
     let parts = RunningNode::start(&config, mode, Some(&listeners), &ports).await?;
     if let Mode::Join { .. } = mode {
-        let joined = joining::await_member(parts.me.endpoint(), &config.seeds).await;
+        let joined = joining::await_member(&parts.me, &config.seeds).await;
         joined.map_err(CommandError::failed)?;
     }
     let run_file = listeners.run_file(&parts);

@@ -17,7 +17,6 @@ use tracing::{debug, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::{check, health, privileged, remote_server, table_plan, target_state};
-use crate::actors::tasks::find_better_peer::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::check::guard_context::GuardContext;
 use crate::core::disposition::Disposition;
@@ -244,7 +243,7 @@ async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> 
         Request::Ping => Response::Pong,
         Request::CallBack { address } => Response::CalledBack {
             is_reached: own.me().endpoint().reaches(sender, &address).await,
-            address: own.me().endpoint().advertise_addr().to_string(),
+            address: own.me().configured_address().map(|own| own.to_string()).unwrap_or_default(),
         },
         Request::Version => Response::Version {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -257,9 +256,7 @@ async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> 
             }
         }
         Request::PlanTables { spec } => table_plan::answer(&spec).await,
-        Request::CanServe { spec } => Response::Serves {
-            is_able: can_serve(own.me(), &spec).await,
-        },
+        Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
         Request::Check { question } => Response::Checked {
             report: Json::new(check::handle_check(own.me(), question.into_inner()).await),
         },

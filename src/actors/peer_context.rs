@@ -23,10 +23,12 @@ use crate::flow::sink::verify_feed::VerifyFeeds;
 use crate::flow::sink::window_budget::WindowBudget;
 use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
+use crate::gossip::view::PeerFacts;
 use crate::store::relay_log::RelayFolder;
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
-use crate::wire::message::{Request, Response, StreamKind};
+use crate::transport::links::Destination;
+use crate::wire::message::{Request, Response};
 
 /// A sink's flow-control window (the bytes that one job may have in flight) is `limits.memory` divided by this value. The
 /// source's channels buffer an equal amount. A larger window speeds up a job on a high-latency link, but fewer jobs fit in
@@ -59,6 +61,7 @@ pub struct PeerContext {
     args: PeerContextArgs,
     name: String,
     cluster_name: String,
+    configured_address: Option<SocketAddr>,
     /// `limits.memory` in bytes.
     memory_bytes: u64,
     windows: WindowBudget,
@@ -74,6 +77,7 @@ impl PeerContext {
             args,
             name: config.name.clone(),
             cluster_name: config.cluster_name.clone(),
+            configured_address: config.advertise_peer,
             memory_bytes: config.memory_bytes,
             windows: WindowBudget::new(config.memory_bytes / GROWTH_SHARE),
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
@@ -205,10 +209,15 @@ impl PeerContext {
         self.args.membership.roster()
     }
 
-    /// Returns a peer's network address, if known.
-    pub fn address_of(&self, peer: &NodeId) -> Option<SocketAddr> {
+    /// Returns where to reach a peer; `None` if the peer is unknown.
+    pub fn address_of(&self, peer: &NodeId) -> Option<Destination> {
         let facts = self.args.membership.facts().borrow().clone();
-        facts.iter().find(|known| known.id == *peer).map(|known| known.address)
+        facts.iter().find(|known| known.id == *peer).map(PeerFacts::destination)
+    }
+
+    /// Returns `advertise.peer`, if the operator has set it.
+    pub fn configured_address(&self) -> Option<SocketAddr> {
+        self.configured_address
     }
 
     /// Sends a request to another peer. Returns `None` if it does not respond within `limit`.
@@ -217,17 +226,6 @@ impl PeerContext {
             .await
             .ok()?
             .ok()
-    }
-
-    pub async fn ping(&self, peer: &NodeId) -> bool {
-        let pong = async {
-            let mut stream = self.endpoint().open(self.address_of(peer)?, StreamKind::Control).await.ok()?;
-            stream.send(&Request::Ping).await.ok()?;
-            let answer: Response = stream.recv().await.ok()?;
-            // Check the responder's id, because a different peer may now be using this address.
-            (answer == Response::Pong && stream.peer() == peer).then_some(())
-        };
-        pong.await.is_some()
     }
 
     /// Returns a sink's initial flow-control window, in bytes of unacknowledged frames. It applies until the link has been

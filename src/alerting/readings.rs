@@ -205,6 +205,7 @@ mod tests {
             leaving: None,
             table_root: None,
             access_root: None,
+            is_unreachable: false,
             tasks: Vec::new(),
             is_self: true,
         };

@@ -269,8 +269,8 @@ impl<'a> NewJob<'a> {
 }
 
 const PLACEMENT: &str = "
-# Without a constraint, the SIDE task may be tried on any peer, in any site. If you have several sites,
-# uncomment these lines and enter the datacenter of this server, as `peer members` shows it:
+# The SIDE task runs on a peer that holds the secret. To restrict it further, uncomment these lines
+# and enter the datacenter of this server, as `peer members` shows it:
 #[[SIDE.constraint]]
 #attribute = \"${node.datacenter}\"
 #value = \"dc1\"";

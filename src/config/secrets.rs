@@ -5,7 +5,7 @@
 //! `secrets.variables` sets the variables' prefix. `mysql::credentials` reads the secret at each login, so a password change
 //! needs no restart. `peer secret` writes and lists the files. No message from this module contains a password.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{Read, Write};
 use std::net::Ipv6Addr;
@@ -20,6 +20,7 @@ use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
+use crate::core::secret_inventory::SecretInventory;
 
 const SUFFIX: &str = ".toml";
 /// Maximum size of a secret's file or a password file. A password has at most a few hundred bytes.
@@ -375,6 +376,30 @@ impl SecretStore {
 
     /// Lists the secrets in the folder, sorted by name, without their passwords.
     pub fn list(&self) -> Result<Vec<ListedSecret>, SecretError> {
+        Ok(self.names()?.into_iter().map(|name| self.listed(name)).collect())
+    }
+
+    /// Returns the secrets in the folder, in memory and in `environment`. A secret whose file is unusable is included, so that a
+    /// login reports what is wrong with it.
+    pub(crate) fn inventory(&self, environment: &BTreeMap<String, String>) -> Result<SecretInventory, SecretError> {
+        let mut inventory = SecretInventory::default();
+        for name in self.names()? {
+            let endpoints = self.endpoints(&name).unwrap_or_default();
+            inventory.insert(&name, endpoints.iter().filter_map(|one| parse_endpoint(one)));
+        }
+        for (name, _) in &self.in_memory {
+            inventory.insert(name, []);
+        }
+        for variable in environment.keys().filter(|_| !self.variables.is_empty()) {
+            if let Some(name) = variable.strip_prefix(&self.variables) {
+                let endpoints = environment.get(&format!("{variable}_FOR")).map_or("", String::as_str);
+                inventory.insert(name, endpoints.split(',').filter_map(|one| parse_endpoint(one.trim())));
+            }
+        }
+        Ok(inventory)
+    }
+
+    fn names(&self) -> Result<Vec<String>, SecretError> {
         let entries = match fs::read_dir(&self.folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -390,7 +415,7 @@ impl SecretStore {
             let name = entry.ok()?.file_name().into_string().ok()?;
             name.strip_suffix(SUFFIX).filter(|name| is_name(name)).map(str::to_owned)
         });
-        Ok(names.sorted().map(|name| self.listed(name)).collect())
+        Ok(names.sorted().collect())
     }
 
     fn listed(&self, name: String) -> ListedSecret {

@@ -152,7 +152,6 @@ error_codes! {
     RowTooLarge = 1406,
     StopTimedOut = 1407,
     TaskDied = 1408,
-    SinkRelocated = 1409,
     XaTooLarge = 1410,
 
     // Kafka

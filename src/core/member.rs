@@ -3,11 +3,12 @@
 //! `gossip` builds the roster from what each peer publishes about itself; placement, admin and the tasks read it. A roster is
 //! only a view: two peers may see different rosters, so correctness depends on the fence instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Generation, NodeId};
+use crate::core::secret_inventory::SecretInventory;
 
 /// A peer's attributes, keyed by full name, such as `node.datacenter`, `meta.rack` or `attr.kernel.name`.
 pub type Attributes = BTreeMap<String, String>;
@@ -64,6 +65,10 @@ pub struct Member {
     /// Whether the peer is alive, as seen from here.
     pub state: MemberState,
     pub tasks: TaskCounts,
+    /// The live peers with which the peer has no working connection.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The secrets that the peer holds; `None` if they are unknown.
+    pub secrets: Option<SecretInventory>,
     pub is_self: bool,
 }
 
@@ -80,6 +85,11 @@ impl Member {
     /// Whether the peer counts as alive for placement. A suspect peer still counts, because suspicion often clears.
     pub fn is_live(&self) -> bool {
         matches!(self.state, MemberState::Alive | MemberState::Suspect)
+    }
+
+    /// Whether either of two peers reports that no connection between them works.
+    pub fn is_cut_off_from(&self, other: &Self) -> bool {
+        self.unreachable.contains(&other.id) || other.unreachable.contains(&self.id)
     }
 
     /// Returns all attributes that constraints may refer to, keyed by canonical name. Aliases are resolved when a constraint is

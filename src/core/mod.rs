@@ -34,6 +34,7 @@ pub(crate) mod record_admission;
 pub mod redactable;
 pub mod row;
 pub mod scope;
+pub mod secret_inventory;
 pub(crate) mod size;
 pub(crate) mod snapshot;
 pub mod sql;

@@ -48,13 +48,6 @@ pub enum FlowError {
     /// A downstream stage ended first. Its own error gives the reason.
     #[error(transparent)]
     StageEnded(#[from] ChannelClosed),
-    /// The sink should move to another peer. This peer cannot reach any source peer, whereas the other can reach both a source
-    /// peer and the target.
-    #[error(
-        "this peer cannot reach any peer that can run the source task, but `{peer}` can reach both such a peer and the \
-        target"
-    )]
-    Relocated { peer: String },
     /// An item arrived out of order. No part of it was applied.
     #[error("out-of-order data in the stream: found {found}, expected {expected}")]
     OutOfOrder { found: String, expected: &'static str },
@@ -185,7 +178,6 @@ impl FlowError {
                 Disposition::Retry
             }
             Self::OutOfOrder { .. } | Self::TooLarge { .. } | Self::Refused(_) | Self::Completed => Disposition::Fatal,
-            Self::Relocated { .. } => Disposition::Replace,
             Self::XaTooLarge { .. } => Disposition::Fatal,
             Self::Store(error) => error.disposition(),
         }
@@ -208,7 +200,6 @@ impl FlowError {
             Self::TooLarge { .. } => ErrorCode::RowTooLarge,
             Self::StopTimedOut { .. } => ErrorCode::StopTimedOut,
             Self::Died(_) => ErrorCode::TaskDied,
-            Self::Relocated { .. } => ErrorCode::SinkRelocated,
             Self::XaTooLarge { .. } => ErrorCode::XaTooLarge,
             Self::Store(error) => error.fault().code,
         }
@@ -243,9 +234,6 @@ impl FlowError {
                 "No action needed. `peer purge` removes the job; a new job with start = { gtid = … } can continue from this \
                  position."
                     .into()
-            }
-            Self::Relocated { .. } => {
-                "No action needed: the sink moves to that peer. Check the network between this peer and the source's site.".into()
             }
             Self::XaTooLarge { .. } => {
                 "end the prepared transactions with XA COMMIT or XA ROLLBACK, then run `peer restart`".into()

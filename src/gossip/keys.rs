@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Generation, JobName, NodeId};
 use crate::core::job::spec::Task;
 use crate::core::job::task_report::TaskBrief;
 use crate::core::member::TaskCounts;
+use crate::core::secret_inventory::SecretInventory;
 use crate::gossip::error::GossipError;
 
 /// Maximum size of one value. In tests, a 64 KiB value blocked gossip permanently. This limit is an eighth of that size, which
@@ -36,6 +38,8 @@ const CAPACITY: &str = "capacity";
 const DRAINING: &str = "draining";
 const LEAVING: &str = "leaving";
 const REACH: &str = "reach";
+const UNREACHABLE: &str = "unreachable";
+const SECRETS: &str = "secrets";
 const CLUSTER_KEY: &str = "cluster_key";
 const PEER_KEY: &str = "peer_key";
 const TABLE: &str = "table";
@@ -59,6 +63,9 @@ pub struct ForgetRequest(
 
 /// Maximum number of forgotten peers that one peer publishes. At about 60 bytes per peer, the list stays below `VALUE_BYTES_MAX`.
 pub const FORGOTTEN_MAX: usize = 64;
+
+/// Maximum number of unreachable peers that one peer publishes. At 35 bytes per peer, the list stays below `VALUE_BYTES_MAX`.
+const UNREACHABLE_MAX: usize = 230;
 
 /// Facts that do not change while a peer runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,6 +114,10 @@ pub enum Fact {
     Leaving(Departure),
     /// Addresses of the databases that the peer reached recently. `core::placement::reach` limits their number.
     Reach(BTreeSet<String>),
+    /// The live peers with which the peer has no working connection.
+    Unreachable(BTreeSet<NodeId>),
+    /// The secrets that the peer holds; `None` if it cannot list them.
+    Secrets(Option<SecretInventory>),
     /// Fingerprint of the peer's cluster key. It shows which peers have loaded a rotated key.
     ClusterKey(String),
     /// Whether the peer's key file contains a peer key instead of the cluster key.
@@ -132,6 +143,10 @@ pub struct PublishedFacts {
     pub leaving: Option<Departure>,
     /// Addresses of the databases that the peer reached recently.
     pub reach: BTreeSet<String>,
+    /// The live peers with which the peer has no working connection.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The secrets that the peer holds. `None` if they are unknown.
+    pub secrets: Option<SecretInventory>,
     /// Fingerprint of the peer's cluster key. Empty if none was published.
     pub cluster_key: String,
     /// Whether the peer's key file contains a peer key instead of the cluster key.
@@ -173,6 +188,16 @@ impl Fact {
             Self::Reach(reach) => {
                 let json = serde_json::to_string(reach).expect("a list of strings serializes");
                 (REACH.to_owned(), json)
+            }
+            Self::Unreachable(peers) => {
+                let listed: Vec<&NodeId> = peers.iter().take(UNREACHABLE_MAX).collect();
+                let json = serde_json::to_string(&listed).expect("a list of strings serializes");
+                (UNREACHABLE.to_owned(), json)
+            }
+            Self::Secrets(secrets) => {
+                let digits = secrets.as_ref().map(SecretInventory::encode);
+                let digits = digits.filter(|digits| digits.len() <= VALUE_BYTES_MAX);
+                (SECRETS.to_owned(), digits.unwrap_or_else(|| "unknown".to_owned()))
             }
             Self::TableRoot(hash) => (TABLE.to_owned(), hash.clone()),
             Self::Forgotten(peers) => {
@@ -274,21 +299,24 @@ pub fn decode(pairs: &BTreeMap<String, String>) -> Option<PublishedFacts> {
         capacity: pairs.get(CAPACITY)?.parse().unwrap_or_default(),
         is_draining: pairs.get(DRAINING).is_some_and(|value| value == "true"),
         leaving: pairs.get(LEAVING).map(|text| Departure::parse(text)),
-        reach: pairs
-            .get(REACH)
-            .and_then(|json| serde_json::from_str(json).ok())
-            .unwrap_or_default(),
+        reach: json_or_default(pairs, REACH),
+        unreachable: json_or_default(pairs, UNREACHABLE),
+        secrets: pairs.get(SECRETS).and_then(|digits| SecretInventory::decode(digits)),
         has_peer_key: text(PEER_KEY).is_some_and(|text| text == "true"),
         cluster_key: text(CLUSTER_KEY).unwrap_or_default(),
         table_root: text(TABLE),
-        forgotten: pairs
-            .get(FORGOTTEN)
-            .and_then(|json| serde_json::from_str(json).ok())
-            .unwrap_or_default(),
+        forgotten: json_or_default(pairs, FORGOTTEN),
         access_root: text(ACCESS),
         counts: pairs.get(TASKS).map(|value| counts_of(value)).unwrap_or_default(),
         tasks: pairs.iter().filter_map(task).collect(),
     })
+}
+
+fn json_or_default<T: DeserializeOwned + Default>(pairs: &BTreeMap<String, String>, key: &str) -> T {
+    pairs
+        .get(key)
+        .and_then(|json| serde_json::from_str(json).ok())
+        .unwrap_or_default()
 }
 
 fn counts_of(value: &str) -> TaskCounts {
@@ -335,6 +363,8 @@ mod tests {
             Fact::Draining(true),
             Fact::Leaving(Departure::Restart),
             Fact::Reach(["10.0.0.9:3306".to_owned()].into()),
+            Fact::Unreachable([NodeId("far".into())].into()),
+            Fact::Secrets(Some(SecretInventory::default())),
             Fact::ClusterKey("12ab".into()),
             Fact::HasPeerKey(true),
             Fact::TableRoot("ab".into()),
@@ -353,6 +383,8 @@ mod tests {
                 is_draining: true,
                 leaving: Some(Departure::Restart),
                 reach: ["10.0.0.9:3306".to_owned()].into(),
+                unreachable: [NodeId("far".into())].into(),
+                secrets: Some(SecretInventory::default()),
                 cluster_key: "12ab".into(),
                 has_peer_key: true,
                 table_root: Some("ab".into()),
@@ -362,6 +394,16 @@ mod tests {
                 tasks: vec![task("a-b_c", Task::Sink), task("a-b_c", Task::Source)],
             })
         );
+    }
+
+    #[test]
+    fn inventory_that_does_not_fit_is_published_as_unknown() {
+        let mut secrets = SecretInventory::default();
+        (0..2000).for_each(|n| secrets.insert(&format!("s{n}"), []));
+        let mut pairs = profile().encode();
+        pairs.extend([Fact::Capacity(1).encode(), Fact::Secrets(Some(secrets)).encode()]);
+        assert!(pairs.iter().all(|(key, value)| check(key, value).is_ok()));
+        assert_eq!(decode(&pairs).expect("the profile is whole").secrets, None);
     }
 
     #[test]

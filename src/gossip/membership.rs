@@ -27,6 +27,7 @@ use crate::gossip::seeds;
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::PeerFacts;
 use crate::transport::endpoint::{Endpoint, IncomingStream};
+use crate::transport::links::Destination;
 
 /// Interval between gossip rounds. A shorter interval detects failures sooner (after 6 rounds), but sends more packets (3
 /// exchanges per round).
@@ -193,20 +194,20 @@ impl Membership {
         self.shared.late.clone()
     }
 
-    /// Returns the addresses of all other peers that are alive or suspect.
-    pub fn live_addresses(&self) -> Vec<SocketAddr> {
+    /// Returns the other peers that are alive or suspect, and are not known to be unreachable from here.
+    pub fn neighbors(&self) -> Vec<Destination> {
         let facts = self.shared.facts.borrow();
-        let others = facts.iter().filter(|peer| !peer.is_self && peer.is_live());
-        others.map(|peer| peer.address).collect()
+        facts
+            .iter()
+            .filter(|peer| peer.is_neighbor())
+            .map(PeerFacts::destination)
+            .collect()
     }
 
     /// Publishes a fact, replacing the previous value of its key. If the fact exceeds the gossip limits, returns an error and
     /// keeps the previous value.
     pub fn set(&self, fact: &Fact) -> Result<(), GossipError> {
-        let (key, value) = fact.encode();
-        self.shared.own.edit(|pairs| {
-            pairs.insert(key, value);
-        })
+        self.shared.own.set(fact)
     }
 
     /// Removes departed peers from the member list, and spreads the removal to all other peers by gossip. Each removal covers the
@@ -261,6 +262,13 @@ impl Drop for Shared {
 }
 
 impl LocalFacts {
+    pub(super) fn set(&self, fact: &Fact) -> Result<(), GossipError> {
+        let (key, value) = fact.encode();
+        self.edit(|pairs| {
+            pairs.insert(key, value);
+        })
+    }
+
     /// Applies `change` to the facts, unless the result would exceed the gossip limits.
     fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), GossipError> {
         let mut pairs = self.lock();

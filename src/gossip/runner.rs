@@ -16,7 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
+use crate::core::link::silence::LinkSilence;
 use crate::core::member::Member;
+use crate::gossip::keys::Fact;
 use crate::gossip::membership::{GOSSIP_COMPONENT, LocalFacts, MembershipConfig};
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
@@ -40,6 +42,8 @@ const DEAD_KEPT: Duration = Duration::from_secs(20 * 60);
 const DELETED_KEPT: Duration = Duration::from_secs(60 * 60);
 /// Interval at which one resolved seed and one silent peer are contacted, in addition to the peers that the library picks.
 const CALL_PERIOD: Duration = Duration::from_secs(2);
+/// Interval at which the connections with all live peers are checked.
+const LINK_PERIOD: Duration = Duration::from_secs(1);
 /// Initial and maximum backoff before the library is restarted.
 const RESTART_MIN: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(10);
@@ -58,6 +62,8 @@ pub(super) struct GossipRunner {
     config: MembershipConfig,
     id: NodeId,
     address: SocketAddr,
+    endpoint: Endpoint,
+    silence: LinkSilence,
     transport: GossipTransport,
     own: Arc<LocalFacts>,
     published: Published,
@@ -85,6 +91,8 @@ impl GossipRunner {
             config,
             id,
             address: endpoint.advertise_addr(),
+            endpoint: endpoint.clone(),
+            silence: LinkSilence::default(),
             transport,
             own,
             published,
@@ -138,7 +146,8 @@ impl GossipRunner {
         let mut ended = pin!(handle.termination_watcher());
         let mut polls = interval(self.config.interval / 2);
         let mut calls = interval(CALL_PERIOD);
-        for ticks in [&mut polls, &mut calls] {
+        let mut link_checks = interval(LINK_PERIOD);
+        for ticks in [&mut polls, &mut calls, &mut link_checks] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         let own = Arc::clone(&self.own);
@@ -160,6 +169,7 @@ impl GossipRunner {
                     self.poll_members(&handle).await;
                 }
                 _ = polls.tick() => self.poll_members(&handle).await,
+                _ = link_checks.tick() => self.check_links(),
                 _ = calls.tick() => self.contact_peers(&handle, &resolved.borrow()),
                 Ok(()) = resolved.changed() => self.contact_peers(&handle, &resolved.borrow_and_update()),
             }
@@ -201,6 +211,20 @@ impl GossipRunner {
         replace(&self.published.heartbeats, tracker.heartbeats());
         replace(&self.published.facts, view.facts);
         replace(&self.published.roster, view.roster);
+    }
+
+    /// Dials every live peer, because a peer behind NAT is reached only through the connections that it dials. Publishes the peers
+    /// with which no connection works.
+    fn check_links(&mut self) {
+        let facts = Arc::clone(&self.published.facts.borrow());
+        let live = facts.iter().filter(|peer| !peer.is_self && peer.is_live());
+        live.clone().for_each(|peer| self.transport.connect(peer.address));
+        let unreachable = self
+            .silence
+            .report(live.map(|peer| peer.id.clone()), &self.endpoint.take_heard());
+        if let Err(error) = self.own.set(&Fact::Unreachable(unreachable)) {
+            tracing::debug!(%error, "cannot publish the unreachable peers");
+        }
     }
 
     /// Gossips with one resolved seed and one silent peer, each chosen round-robin.

@@ -1,49 +1,46 @@
 //! Carries the messages of the gossip library over streams of our endpoint.
 //!
-//! Outbound, each address has a bounded queue and a task. A full queue drops packets, so a peer that does not answer never holds
-//! up gossip with the others. Inbound, `actors::incoming` hands over each gossip stream, and a task per stream reads it into one
-//! bounded queue. Both ends hold a certificate of this cluster, and a peer publishes only under the id in its certificate.
-//! However, messages also relay facts about other peers, so any member can forge the facts of any other member.
+//! A gossip round is a request, a response and an acknowledgement, and informs both sides. All three travel on one stream, so a
+//! peer that can only dial out takes part like any other. Each stream has a task and a bounded queue. A full queue drops packets,
+//! so a peer that does not answer never holds up gossip with the others.
+//!
+//! Both ends hold a certificate of this cluster, and a peer publishes only under the id in its certificate. However, messages also
+//! relay facts about other peers, so any member can forge the facts of any other member.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use futures_util::future::BoxFuture;
+use rand::seq::IteratorRandom;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
 use crate::transport::endpoint::{Endpoint, IncomingStream};
-use crate::transport::stream::Stream;
+use crate::transport::stream::{FrameReceiver, Stream};
 use crate::wire::message::{GossipPacket, StreamKind};
 
-/// Maximum number of packets queued for one address: two rounds of three packets. Older gossip is of little use.
+/// Maximum number of packets queued for one stream: two rounds of three packets. Older gossip is of little use.
 const OUTBOUND_PACKETS_MAX: usize = 6;
 /// Capacity of the queue of received packets, which all peers share.
 const INBOUND_PACKETS_MAX: usize = 256;
-/// Maximum number of destination addresses, each of which has its own queue and task. Packets to additional addresses are dropped
-/// until an idle queue is closed.
-const OUTBOUND_QUEUES_MAX: usize = 1_024;
-/// Maximum number of inbound streams per peer. One is usual; a peer that connects through two addresses has two.
-const READERS_PER_PEER_MAX: usize = 4;
-/// An outbound queue and its stream are closed after this long without a packet.
-const OUTBOUND_IDLE: Duration = Duration::from_secs(60);
-/// Timeout for sending one packet.
-const SEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request packet may go unanswered before the stream is reopened. A peer that was killed and restarted at the same
-/// address needs a new connection, and QUIC takes 15 s to detect that the old one is dead.
+/// Maximum number of dialed addresses. Further addresses are not dialed until a session ends.
+const DIALED_MAX: usize = 1_024;
+/// Maximum number of streams per peer. Two are usual, one opened by each side. A seed with a second address adds one.
+const SESSIONS_PER_PEER_MAX: usize = 6;
+/// A stream is closed after this long without a packet.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a request may go unanswered before another stream is opened. That replaces a dead connection much sooner than QUIC's
+/// idle timeout. The old stream is still read, because it may only be slow.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Initial and maximum backoff after a stream could not be opened.
-const DELAY_MIN: Duration = Duration::from_millis(250);
-const DELAY_MAX: Duration = Duration::from_secs(2);
+/// Delay before an address is dialed again after a failure.
+const REDIAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The library's transport over our endpoint. Clones share queues and tasks.
 #[derive(Clone)]
@@ -53,39 +50,72 @@ pub(crate) struct GossipTransport {
 
 struct Shared {
     endpoint: Endpoint,
-    own: SocketAddr,
-    outbound_queues: Mutex<HashMap<SocketAddr, OutboundQueue>>,
-    readers: Mutex<HashMap<NodeId, Vec<CancellationToken>>>,
-    inbound: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
-    received: tokio::sync::Mutex<mpsc::Receiver<(SocketAddr, ChitchatMessage)>>,
-    started: Instant,
+    sessions: Mutex<Sessions>,
+    inbound: mpsc::Sender<(Session, ChitchatMessage)>,
+    received: tokio::sync::Mutex<mpsc::Receiver<(Session, ChitchatMessage)>>,
     cancel: CancellationToken,
     tasks: TaskTracker,
 }
 
-struct OutboundQueue {
-    queue: mpsc::Sender<Packet>,
-    /// When the last packet came from that address, in milliseconds since the carrier started.
-    received_ms: Arc<AtomicU64>,
+#[derive(Default)]
+struct Sessions {
+    /// The latest session that this peer started for each address. Its stream may not be open yet.
+    dialed: HashMap<SocketAddr, Session>,
+    /// The sessions with an open stream, whichever side opened it, oldest first.
+    open: HashMap<NodeId, Vec<Session>>,
 }
 
-struct Packet {
-    bytes: Vec<u8>,
-    asks: bool,
+/// A handle to the task of one stream.
+#[derive(Clone)]
+struct Session {
+    queue: mpsc::Sender<Vec<u8>>,
+    state: Arc<Mutex<SessionState>>,
+    cancel: CancellationToken,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SessionState {
+    Opening,
+    Idle,
+    /// A request was sent at this time, and nothing has arrived since.
+    Waiting(Instant),
+}
+
+impl Session {
+    fn state(&self) -> MutexGuard<'_, SessionState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_failed(&self) -> bool {
+        self.queue.is_closed() || matches!(*self.state(), SessionState::Waiting(since) if since.elapsed() > RESPONSE_TIMEOUT)
+    }
+
+    /// Queues a packet, or drops it if the queue is full.
+    fn send(&self, packet: Vec<u8>) {
+        if self.queue.try_send(packet).is_err() {
+            tracing::debug!("gossip packet dropped");
+        }
+    }
+
+    /// Queues a request. Returns false if the stream is not open yet.
+    fn request(&self, packet: Vec<u8>) -> bool {
+        let mut state = self.state();
+        if *state == SessionState::Idle {
+            *state = SessionState::Waiting(Instant::now());
+        }
+        self.send(packet);
+        *state != SessionState::Opening
+    }
 }
 
 impl GossipTransport {
     pub(crate) fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
         let (inbound, received) = mpsc::channel(INBOUND_PACKETS_MAX);
-        let own = endpoint.advertise_addr();
         let shared = Shared {
             endpoint,
-            own,
-            outbound_queues: Mutex::default(),
-            readers: Mutex::default(),
+            sessions: Mutex::default(),
             inbound,
             received: tokio::sync::Mutex::new(received),
-            started: Instant::now(),
             cancel,
             tasks: TaskTracker::new(),
         };
@@ -94,24 +124,19 @@ impl GossipTransport {
         }
     }
 
-    /// Reads packets from a stream that another peer opened, until the stream ends or the carrier is stopped.
+    /// Gossips on a stream that another peer opened, until the stream ends or the transport is stopped.
     pub(crate) fn feed(&self, incoming: IncomingStream) {
-        if incoming.peer == *self.shared.endpoint.node_id() {
-            return;
+        if incoming.peer != *self.shared.endpoint.node_id() {
+            self.shared.spawn_session(async { Some(incoming.stream) });
         }
-        let token = self.shared.cancel.child_token();
-        self.shared.admit(incoming.peer.clone(), token.clone());
-        let shared = Arc::clone(&self.shared);
-        self.shared.tasks.spawn(async move {
-            let _ended = token.clone().drop_guard();
-            tokio::select! {
-                () = token.cancelled() => {}
-                () = shared.read(incoming.stream) => {}
-            }
-        });
     }
 
-    /// Waits until all of the carrier's tasks have ended. The caller must cancel them first.
+    /// Dials an address, unless a stream to it works or is being opened.
+    pub(crate) fn connect(&self, to: SocketAddr) {
+        self.shared.session_to(to);
+    }
+
+    /// Waits until all tasks have ended. The caller must cancel them first.
     pub(crate) async fn ended(&self) {
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
@@ -119,166 +144,110 @@ impl GossipTransport {
 }
 
 impl Shared {
-    fn outbound_queues(&self) -> MutexGuard<'_, HashMap<SocketAddr, OutboundQueue>> {
-        self.outbound_queues
-            .lock()
-            .expect("no code panics while it holds the outbound queues")
+    fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        self.sessions.lock().expect("no code panics while it holds the sessions")
     }
 
-    /// Registers the cancellation token of a new reader. If the peer has too many readers, the oldest is cancelled.
-    fn admit(&self, peer: NodeId, token: CancellationToken) {
-        let mut readers = self.readers.lock().expect("no code panics while it holds the readers");
-        readers.retain(|_, tokens| {
-            tokens.retain(|token| !token.is_cancelled());
-            !tokens.is_empty()
-        });
-        let tokens = readers.entry(peer).or_default();
-        if tokens.len() == READERS_PER_PEER_MAX {
-            tokens.remove(0).cancel();
-        }
-        tokens.push(token);
-    }
-
-    async fn read(&self, mut stream: Stream) {
-        loop {
-            let packet: GossipPacket = match stream.recv().await {
-                Ok(packet) => packet,
-                Err(error) => {
-                    tracing::debug!(%error, peer = %stream.peer(), "gossip stream ended");
-                    return;
-                }
-            };
-            let message = ChitchatMessage::deserialize(&mut packet.bytes.as_slice());
-            let (Ok(from), Ok(message)) = (packet.from.parse(), message) else {
-                tracing::warn!(peer = %stream.peer(), address = packet.from, "invalid gossip packet, stream closed");
-                return;
-            };
-            if let Some(outbound) = self.outbound_queues().get(&from) {
-                outbound.received_ms.store(self.now_ms(), Ordering::Relaxed);
-            }
-            // This blocks while the inbound queue is full. QUIC flow control then slows down the sender, whose own queue drops
-            // packets.
-            if self.inbound.send((from, message)).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Queues a packet for sending, or drops it if the destination's queue is full.
-    fn send(self: &Arc<Self>, to: SocketAddr, packet: Packet) {
-        if to == self.own {
+    /// Starts a gossip round. The library picks addresses without knowing which of them can be dialed. If this one has no open
+    /// stream, another peer gets the request too. Otherwise a peer behind NAT would lose most of its rounds, and look dead.
+    fn request(self: &Arc<Self>, to: SocketAddr, packet: Vec<u8>) {
+        if self.session_to(to).is_some_and(|session| session.request(packet.clone())) {
             return;
         }
-        let mut outbound_queues = self.outbound_queues();
-        if !outbound_queues.contains_key(&to) {
-            if outbound_queues.len() >= OUTBOUND_QUEUES_MAX || self.cancel.is_cancelled() {
-                return;
-            }
-            outbound_queues.insert(to, self.open_outbound(to));
-        }
-        if outbound_queues[&to].queue.try_send(packet).is_err() {
-            tracing::debug!(address = %to, "gossip packet dropped");
+        let sessions = self.sessions();
+        let newest = sessions.open.values().filter_map(|sessions| sessions.last());
+        let idle = newest.filter(|session| *session.state() == SessionState::Idle && !session.has_failed());
+        if let Some(substitute) = idle.choose(&mut rand::rng()) {
+            substitute.request(packet);
         }
     }
 
-    fn open_outbound(self: &Arc<Self>, to: SocketAddr) -> OutboundQueue {
-        let (queue, packets) = mpsc::channel(OUTBOUND_PACKETS_MAX);
-        let received_ms = Arc::new(AtomicU64::new(0));
-        let run = OutboundTask {
-            shared: Arc::clone(self),
-            to,
-            packets,
-            received_ms: Arc::clone(&received_ms),
-        };
-        let cancel = self.cancel.clone();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = cancel.cancelled() => {}
-                () = run.run() => {}
+    /// Returns the session for an address, and starts one if the last has failed.
+    fn session_to(self: &Arc<Self>, to: SocketAddr) -> Option<Session> {
+        let dialed = &mut self.sessions().dialed;
+        if let Some(session) = dialed.get(&to).filter(|session| !session.has_failed()) {
+            return Some(session.clone());
+        }
+        dialed.retain(|_, session| !session.has_failed());
+        if to == self.endpoint.advertise_addr() || dialed.len() >= DIALED_MAX || self.cancel.is_cancelled() {
+            return None;
+        }
+        let endpoint = self.endpoint.clone();
+        let session = self.spawn_session(async move {
+            match endpoint.open(to, StreamKind::Gossip).await {
+                Ok(stream) if stream.peer() != endpoint.node_id() => return Some(stream),
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, address = %to, "cannot open gossip stream"),
             }
+            sleep(REDIAL_DELAY).await;
+            None
         });
-        OutboundQueue { queue, received_ms }
+        dialed.insert(to, session.clone());
+        Some(session)
     }
-}
 
-struct OutboundTask {
-    shared: Arc<Shared>,
-    to: SocketAddr,
-    packets: mpsc::Receiver<Packet>,
-    received_ms: Arc<AtomicU64>,
-}
-
-enum StreamEnd {
-    Idle,
-    Lost,
-}
-
-impl OutboundTask {
-    async fn run(mut self) {
-        let mut pause = DELAY_MIN;
-        loop {
-            let Some(packet) = self.next().await else { return };
-            let opened = self.shared.endpoint.open(self.to, StreamKind::Gossip).await;
-            match opened {
-                Ok(stream) => {
-                    let opened_ms = self.shared.now_ms();
-                    if let StreamEnd::Idle = self.pump(stream, packet).await {
-                        return;
-                    }
-                    if self.received_ms.load(Ordering::Relaxed) > opened_ms {
-                        pause = DELAY_MIN;
-                    }
-                }
-                Err(error) => tracing::debug!(%error, address = %self.to, "cannot open gossip stream"),
+    fn spawn_session(self: &Arc<Self>, opening: impl Future<Output = Option<Stream>> + Send + 'static) -> Session {
+        let (queue, packets) = mpsc::channel(OUTBOUND_PACKETS_MAX);
+        let session = Session {
+            queue,
+            state: Arc::new(Mutex::new(SessionState::Opening)),
+            cancel: self.cancel.child_token(),
+        };
+        let shared = Arc::clone(self);
+        let handle = session.clone();
+        self.tasks.spawn(session.cancel.clone().run_until_cancelled_owned(async move {
+            if let Some(stream) = opening.await {
+                shared.run(stream, session, packets).await;
             }
-            sleep(pause).await;
-            pause = Backoff::doubling(DELAY_MIN, DELAY_MAX).after(pause);
-            while self.packets.try_recv().is_ok() {} // digests of before the pause
+        }));
+        handle
+    }
+
+    /// Sends and receives packets until the stream fails or becomes idle.
+    async fn run(&self, stream: Stream, session: Session, mut packets: mpsc::Receiver<Vec<u8>>) {
+        let peer = stream.peer().clone();
+        *session.state() = SessionState::Idle;
+        self.register(peer.clone(), session.clone());
+        let (mut sender, receiver) = stream.split();
+        let write = async {
+            while let Some(bytes) = packets.recv().await
+                && sender.send(&GossipPacket { bytes }).await.is_ok()
+            {}
+        };
+        tokio::select! {
+            () = write => {}
+            () = self.read(receiver, &session, &peer) => {}
         }
     }
 
-    /// Sends packets until the stream fails, a request goes unanswered, or the stream becomes idle.
-    async fn pump(&mut self, mut stream: Stream, mut packet: Packet) -> StreamEnd {
-        let mut asked_ms = None;
-        loop {
-            let now_ms = self.shared.now_ms();
-            let received_ms = self.received_ms.load(Ordering::Relaxed);
-            asked_ms = asked_ms.filter(|asked| received_ms < *asked);
-            if packet.asks {
-                let waited_ms = now_ms - *asked_ms.get_or_insert(now_ms);
-                if u128::from(waited_ms) > RESPONSE_TIMEOUT.as_millis() {
-                    return StreamEnd::Lost;
-                }
-            }
-            let message = GossipPacket {
-                bytes: packet.bytes,
-                from: self.shared.own.to_string(),
-            };
-            match timeout(SEND_TIMEOUT, stream.send(&message)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return StreamEnd::Lost,
-            }
-            packet = match self.next().await {
-                Some(packet) => packet,
-                None => return StreamEnd::Idle,
-            };
+    /// Records an open session. If the peer has too many, the oldest is cancelled.
+    fn register(&self, peer: NodeId, session: Session) {
+        let open = &mut self.sessions().open;
+        open.retain(|_, sessions| {
+            sessions.retain(|session| !session.queue.is_closed());
+            !sessions.is_empty()
+        });
+        let sessions = open.entry(peer).or_default();
+        if sessions.len() == SESSIONS_PER_PEER_MAX {
+            sessions.remove(0).cancel.cancel();
         }
+        sessions.push(session);
     }
 
-    /// Returns the next packet; `None` if the queue was idle and is now closed.
-    async fn next(&mut self) -> Option<Packet> {
-        loop {
-            if let Ok(packet) = timeout(OUTBOUND_IDLE, self.packets.recv()).await {
-                return packet;
-            }
-            let mut outbound_queues = self.shared.outbound_queues();
-            if self.packets.is_empty() {
-                outbound_queues.remove(&self.to);
-                return None;
+    async fn read(&self, mut receiver: FrameReceiver, session: &Session, peer: &NodeId) {
+        while let Ok(received) = timeout(IDLE_MAX, receiver.recv::<GossipPacket>()).await {
+            let packet = match received {
+                Ok(packet) => packet,
+                Err(error) => return tracing::debug!(%error, %peer, "gossip stream ended"),
+            };
+            let Ok(message) = ChitchatMessage::deserialize(&mut packet.bytes.as_slice()) else {
+                return tracing::warn!(%peer, "invalid gossip packet, stream closed");
+            };
+            *session.state() = SessionState::Idle;
+            // This blocks while the inbound queue is full. QUIC flow control then slows down the sender, whose own queue drops
+            // packets.
+            if self.inbound.send((session.clone(), message)).await.is_err() {
+                return;
             }
         }
     }
@@ -287,6 +256,8 @@ impl OutboundTask {
 /// The socket for one run of the gossip library. The inbound queue outlives it, and is reused after a library restart.
 struct GossipSocket {
     shared: Arc<Shared>,
+    /// The session of the last received message. The library sends its reply before it receives the next message.
+    reply_to: Option<Session>,
 }
 
 // The library declares these methods with `async_trait`. They are expanded by hand to avoid a macro dependency for three methods.
@@ -297,7 +268,7 @@ impl Transport for GossipTransport {
         Self: 'f,
     {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { Ok(Box::new(GossipSocket { shared }) as Box<dyn Socket>) })
+        Box::pin(async move { Ok(Box::new(GossipSocket { shared, reply_to: None }) as Box<dyn Socket>) })
     }
 }
 
@@ -307,9 +278,12 @@ impl Socket for GossipSocket {
         'a: 'f,
         Self: 'f,
     {
-        let asks = matches!(message, ChitchatMessage::Syn { .. } | ChitchatMessage::SynAck { .. });
-        let bytes = message.serialize_to_vec();
-        self.shared.send(to, Packet { bytes, asks });
+        let packet = message.serialize_to_vec();
+        if matches!(message, ChitchatMessage::Syn { .. }) {
+            self.shared.request(to, packet);
+        } else if let Some(session) = self.reply_to.take() {
+            session.send(packet);
+        }
         Box::pin(async { Ok(()) })
     }
 
@@ -321,7 +295,10 @@ impl Socket for GossipSocket {
     {
         Box::pin(async {
             let received = self.shared.received.lock().await.recv().await;
-            received.ok_or_else(|| anyhow::anyhow!("the gossip transport is closed"))
+            let (session, message) = received.ok_or_else(|| anyhow::anyhow!("the gossip transport is closed"))?;
+            self.reply_to = Some(session);
+            // The library uses the sender's address only as the destination of its reply, which `send` ignores.
+            Ok((self.shared.endpoint.advertise_addr(), message))
         })
     }
 }

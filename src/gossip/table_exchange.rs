@@ -5,7 +5,6 @@
 //! cost nothing. New changes do not wait for a comparison, because `actors::job_table::broadcast` pushes them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use crate::gossip::membership::Membership;
 use crate::gossip::table_sync::{self, SharedJobTable};
 use crate::gossip::view::PeerFacts;
 use crate::transport::endpoint::Endpoint;
+use crate::transport::links::Destination;
 
 /// Interval at which this peer checks for changes of its table hash and for new peers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -65,7 +65,7 @@ async fn initial_sync(
     let mut tries = BTreeMap::<NodeId, u32>::new();
     loop {
         let peers = Arc::clone(&facts.borrow());
-        let others: Vec<&PeerFacts> = peers.iter().filter(|peer| !peer.is_self && peer.is_live()).collect();
+        let others: Vec<&PeerFacts> = peers.iter().filter(|peer| peer.is_neighbor()).collect();
         let missing = others.iter().filter(|peer| !compared.contains(&peer.id));
         // Pick the peer with the fewest attempts, so that an unreachable peer does not block comparisons with the others.
         let next = missing.min_by_key(|peer| tries.get(&peer.id).copied().unwrap_or_default());
@@ -85,7 +85,12 @@ async fn initial_sync(
         if let Some(peer) = next {
             let count = tries.entry(peer.id.clone()).or_default();
             *count += 1;
-            match timeout(FIRST_TRY_MAX * *count, table_sync::compare(endpoint, peer.address, table)).await {
+            match timeout(
+                FIRST_TRY_MAX * *count,
+                table_sync::compare(endpoint, peer.destination(), table),
+            )
+            .await
+            {
                 Ok(Ok(synced)) => {
                     table_sync::report(&peer.id, &synced);
                     compared.insert(peer.id.clone());
@@ -212,12 +217,12 @@ impl Rounds {
 
     /// Returns a live peer whose table differs. Peers that have not been compared since they appeared or reappeared come first.
     /// Other peers are chosen only if `is_round` is true.
-    fn choose(&mut self, peers: &[PeerFacts], root: &str, is_round: bool) -> Option<(NodeId, SocketAddr)> {
+    fn choose(&mut self, peers: &[PeerFacts], root: &str, is_round: bool) -> Option<(NodeId, Destination)> {
         self.met
-            .retain(|id| peers.iter().any(|peer| peer.id == *id && peer.is_live()));
+            .retain(|id| peers.iter().any(|peer| peer.id == *id && peer.is_neighbor()));
         let differs = |peer: &&PeerFacts| {
             let theirs = peer.table_root.as_deref();
-            !peer.is_self && peer.is_live() && theirs.is_some_and(|theirs| theirs != root)
+            peer.is_neighbor() && theirs.is_some_and(|theirs| theirs != root)
         };
         let differing: Vec<&PeerFacts> = peers.iter().filter(differs).collect();
         let new: Vec<&PeerFacts> = differing
@@ -233,7 +238,7 @@ impl Rounds {
         let at = self.random() % u64::try_from(among.len()).unwrap_or(u64::MAX).max(1);
         let peer = among.get(usize::try_from(at).ok()?)?;
         self.met.insert(peer.id.clone());
-        Some((peer.id.clone(), peer.address))
+        Some((peer.id.clone(), peer.destination()))
     }
 }
 
@@ -252,6 +257,7 @@ mod tests {
             access_root: None,
             tasks: Vec::new(),
             is_self: id == "own",
+            is_unreachable: false,
         }
     }
 

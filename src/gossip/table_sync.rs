@@ -11,7 +11,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,6 +20,7 @@ use tokio::time::timeout;
 use crate::core::ids::{JobName, NodeId};
 use crate::gossip::error::GossipError;
 use crate::transport::endpoint::{Endpoint, IncomingStream};
+use crate::transport::links::Destination;
 use crate::transport::stream::Stream;
 use crate::wire::message::{StreamKind, TableSync};
 
@@ -78,27 +78,20 @@ pub struct SyncStats {
     pub refused: Vec<BadRecord>,
 }
 
-/// Sends records to all of `addrs`, up to `FAN_OUT_MAX` at a time. Returns the addresses that failed, with their errors; a later
+/// Sends records to all of `peers`, up to `FAN_OUT_MAX` at a time. Returns the peers that failed, with their errors; a later
 /// comparison repairs those tables.
-pub async fn push(endpoint: &Endpoint, addrs: &[SocketAddr], records: &[Vec<u8>]) -> Vec<(SocketAddr, GossipError)> {
-    let pushes: Vec<_> = addrs.iter().map(|addr| push_or_log(endpoint, *addr, records)).collect();
+pub async fn push(endpoint: &Endpoint, peers: &[Destination], records: &[Vec<u8>]) -> Vec<(Destination, GossipError)> {
+    let pushes: Vec<_> = peers.iter().map(|to| push_or_log(endpoint, to.clone(), records)).collect();
     let failed = stream::iter(pushes).buffer_unordered(FAN_OUT_MAX);
     failed.filter_map(|failed| async { failed }).collect().await
 }
 
-async fn push_or_log(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) -> Option<(SocketAddr, GossipError)> {
-    push_one(endpoint, addr, records).await.err().map(|error| (addr, error))
+async fn push_or_log(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Option<(Destination, GossipError)> {
+    push_one(endpoint, to.clone(), records).await.err().map(|error| (to, error))
 }
 
-async fn push_one(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) -> Result<(), GossipError> {
-    let mut stream = endpoint.open(addr, StreamKind::TableSync).await?;
-    // Another peer may advertise an address, such as 127.0.0.1, that connects this peer to itself.
-    if stream.peer() == endpoint.node_id() {
-        return Err(GossipError::Protocol {
-            found: "this peer itself",
-            expected: "another peer",
-        });
-    }
+async fn push_one(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Result<(), GossipError> {
+    let mut stream = endpoint.open(to, StreamKind::TableSync).await?;
     send_records(&mut stream, records).await?;
     send(&mut stream, &TableSync::Done).await?;
     match receive(&mut stream).await? {
@@ -107,9 +100,9 @@ async fn push_one(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) ->
     }
 }
 
-/// Compares tables with the peer at `addr` and repairs both.
-pub async fn compare(endpoint: &Endpoint, addr: SocketAddr, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
-    let mut stream = endpoint.open(addr, StreamKind::TableSync).await?;
+/// Compares tables with another peer, and repairs both.
+pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
+    let mut stream = endpoint.open(to, StreamKind::TableSync).await?;
     let root = TableSync::Root { hash: table.root_hash() };
     send(&mut stream, &root).await?;
     let Some(theirs) = receive_hashes(&mut stream).await? else {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::member::{Member, MemberState};
 use crate::gossip::keys::{self, Departure, ForgottenPeers, PublishedFacts, TaskFact};
+use crate::transport::links::Destination;
 
 /// Gossip intervals without a heartbeat before a peer is marked suspect. Losing three rounds in a row by chance is rare.
 const SUSPECT_INTERVALS: u32 = 3;
@@ -54,9 +55,20 @@ pub struct PeerFacts {
     pub access_root: Option<String>,
     pub tasks: Vec<TaskFact>,
     pub is_self: bool,
+    /// Whether this peer has no working connection with the peer, although gossip reports it as live.
+    pub is_unreachable: bool,
 }
 
 impl PeerFacts {
+    pub fn destination(&self) -> Destination {
+        Destination::peer(self.id.clone(), self.address)
+    }
+
+    /// Returns whether this is another peer that is expected to answer a request.
+    pub fn is_neighbor(&self) -> bool {
+        !self.is_self && self.is_live() && !self.is_unreachable
+    }
+
     /// Returns whether the peer is alive or suspect, like `Member::is_live`.
     pub fn is_live(&self) -> bool {
         matches!(self.state, MemberState::Alive | MemberState::Suspect)
@@ -192,7 +204,12 @@ impl Tracker {
             .collect();
         peers.retain(|(member, _)| member.is_self || member.is_live() || !live.contains(&member.name));
         peers.sort_by_key(|(member, _)| !member.is_self);
-        let (roster, facts) = peers.into_iter().unzip();
+        let (roster, mut facts): (Vec<Member>, Vec<PeerFacts>) = peers.into_iter().unzip();
+        if let Some(own) = roster.first().filter(|member| member.is_self) {
+            for peer in &mut facts {
+                peer.is_unreachable = own.unreachable.contains(&peer.id);
+            }
+        }
         View { roster, facts }
     }
 
@@ -258,6 +275,8 @@ impl Tracker {
             is_draining: published.is_draining,
             state,
             tasks: published.counts,
+            unreachable: published.unreachable.clone(),
+            secrets: published.secrets.clone(),
             is_self,
         };
         let facts = PeerFacts {
@@ -269,6 +288,7 @@ impl Tracker {
             access_root: published.access_root.clone(),
             tasks: published.tasks.clone(),
             is_self,
+            is_unreachable: false,
         };
         Some((member, facts))
     }

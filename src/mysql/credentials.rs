@@ -9,6 +9,7 @@ use crate::config::secrets::{self, KnownPassword, SecretError, SecretStore, shel
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
+use crate::core::secret_inventory::SecretInventory;
 use crate::mysql::error::Error;
 use crate::mysql::{group_primaries, tls};
 
@@ -17,6 +18,12 @@ static STORE: OnceLock<SecretStore> = OnceLock::new();
 /// Sets the location of this process's secrets. Later calls have no effect.
 pub(crate) fn set_store(store: SecretStore) {
     drop(STORE.set(store));
+}
+
+/// Returns the secrets that this process holds now; `None` if they cannot be listed.
+pub(crate) fn inventory() -> Option<SecretInventory> {
+    let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    STORE.get()?.inventory(&environment.collect()).ok()
 }
 
 pub(crate) struct Credentials {

@@ -104,8 +104,8 @@ pub(super) fn watch_keys(loops: &LoopGroup, peer: &PeerHandle, config: &Config, 
 pub(super) fn check_addresses(loops: &LoopGroup, peer: &PeerHandle, config: &Config) {
     loops.run(
         "address-check",
-        &(peer.me().endpoint().clone(), config.seeds.clone()),
-        |(endpoint, seeds), stop| stop.run_until_cancelled_owned(joining::watch_addresses(endpoint, seeds)),
+        &(peer.me().clone(), config.seeds.clone()),
+        |(me, seeds), stop| stop.run_until_cancelled_owned(joining::watch_addresses(me, seeds)),
     );
 }
 

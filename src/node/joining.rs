@@ -1,8 +1,8 @@
-//! Checks that a peer and its seeds reach each other at the addresses that they advertise.
+//! Waits for a seed at startup, and checks the addresses that operators have configured.
 //!
 //! Gossip contacts the seeds indefinitely. This module only decides when `join` reports that it is ready, which is after one seed
-//! responds or after 10 s. Errors that retrying cannot fix make the startup fail: an unreachable advertised address, or a
-//! rejected key, cluster name or wire version.
+//! responds or after 10 s. Errors that retrying cannot fix make the startup fail: an `advertise.peer` that cannot be dialed, or a
+//! rejected key, cluster name or wire version. A peer without `advertise.peer` need not accept connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{error, info, warn};
 
+use crate::actors::peer_context::PeerContext;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::transport::endpoint::Endpoint;
@@ -30,36 +31,49 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// Returns once one seed has answered or the time is up.
 ///
 /// # Errors
-/// A member rejected this peer, or either peer is unreachable at its advertised address.
-pub(crate) async fn await_member(endpoint: &Endpoint, seeds: &[String]) -> Result<(), Fault> {
+/// A member rejected this peer, or either peer cannot be dialed at its configured address.
+pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(), Fault> {
     let deadline = Instant::now() + WAIT_MAX;
+    let mut is_silent = false;
     while Instant::now() < deadline {
         for seed in seeds {
-            match timeout_at(deadline, connect(endpoint, seed)).await {
-                Ok(Ok(Some(stream))) => return check_addresses(endpoint, seed, stream).await,
+            match timeout_at(deadline, connect(me.endpoint(), seed)).await {
+                Ok(Ok(Some(stream))) => return check_addresses(me, seed, stream).await,
                 Ok(Err(error @ (TransportError::KeyMismatch { .. } | TransportError::Refused { .. }))) => {
                     return Err(error.fault());
                 }
-                Ok(Err(error)) => info!(%seed, %error, "seed did not answer"),
+                Ok(Err(error)) => {
+                    is_silent = true;
+                    info!(%seed, %error, "seed did not answer");
+                }
                 Ok(Ok(None)) | Err(_) => {}
             }
         }
         sleep(ROUND_DELAY).await;
     }
-    warn!(
-        seeds = seeds.join(", "),
-        "no member answered within 10 s; this peer is running alone and will keep trying its seeds"
-    );
+    let seeds = seeds.join(", ");
+    if is_silent {
+        warn!(
+            seeds,
+            "no member answered within 10 s, so this peer is running alone and will keep trying its seeds. If the seed is running, a \
+             firewall is probably blocking UDP: allow outgoing UDP to the seed's port here, and incoming UDP at the seed's site"
+        );
+    } else {
+        warn!(
+            seeds,
+            "no seed resolves to the address of another peer, so this peer is running alone and will keep trying its seeds"
+        );
+    }
     Ok(())
 }
 
 /// Periodically rechecks the advertised addresses while the peer runs, and logs any problems.
-pub(crate) async fn watch_addresses(endpoint: Endpoint, seeds: Vec<String>) {
+pub(crate) async fn watch_addresses(me: PeerContext, seeds: Vec<String>) {
     sleep(FIRST_CHECK_AFTER).await;
     loop {
         for seed in &seeds {
-            if let Ok(Some(stream)) = connect(&endpoint, seed).await
-                && let Err(fault) = check_addresses(&endpoint, seed, stream).await
+            if let Ok(Some(stream)) = connect(me.endpoint(), seed).await
+                && let Err(fault) = check_addresses(&me, seed, stream).await
             {
                 error!(error = %fault, "this peer and its seed cannot form a cluster");
             }
@@ -82,10 +96,10 @@ async fn connect(endpoint: &Endpoint, seed: &str) -> Result<Option<Stream>, Tran
     outcome
 }
 
-/// Checks that this peer and the seed can reach each other at their advertised addresses. A seed that does not respond is
+/// Checks that this peer and the seed can dial each other's `advertise.peer`, where it is set. A seed that does not respond is
 /// inconclusive, and is not an error.
-async fn check_addresses(endpoint: &Endpoint, seed: &str, mut stream: Stream) -> Result<(), Fault> {
-    let own = endpoint.advertise_addr().to_string();
+async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Result<(), Fault> {
+    let own = me.configured_address().map(|own| own.to_string()).unwrap_or_default();
     let call_back = async {
         stream.send(&Request::CallBack { address: own.clone() }).await?;
         stream.recv::<Response>().await
@@ -93,9 +107,9 @@ async fn check_addresses(endpoint: &Endpoint, seed: &str, mut stream: Stream) ->
     let Ok(Ok(Response::CalledBack { is_reached, address })) = timeout(CALL_BACK_TIMEOUT, call_back).await else {
         return Ok(());
     };
-    let (found, peer) = if !is_reached {
+    let (found, peer) = if !own.is_empty() && !is_reached {
         (format!("the member at {seed} cannot reach this peer at {own}"), "this peer")
-    } else if !endpoint.reaches(stream.peer(), &address).await {
+    } else if !address.is_empty() && !me.endpoint().reaches(stream.peer(), &address).await {
         (
             format!("the member at {seed} advertises {address}, but cannot be reached at that address from this peer"),
             "that member",
@@ -104,7 +118,8 @@ async fn check_addresses(endpoint: &Endpoint, seed: &str, mut stream: Stream) ->
         return Ok(());
     };
     let fix = format!(
-        "start {peer} with --advertise IP:PORT, using an IP address that the other peers can reach, and open that UDP port"
+        "start {peer} with an --advertise address that the other peers can reach, and open that UDP port. If {peer} is behind NAT \
+         and only dials out, omit --advertise"
     );
     Err(Fault::new(
         ErrorCode::AdvertisedAddressUnreachable,

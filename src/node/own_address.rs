@@ -1,7 +1,7 @@
 //! Determines the address to advertise for a peer that listens on a wildcard address and has no `advertise.peer`.
 //!
 //! `startup` calls this once. The address comes from the routing table: connecting a UDP socket sends nothing, but assigns the
-//! socket its source address. Behind NAT, other peers see a different address, so `advertise.peer` must be set.
+//! socket its source address. Behind NAT, other sites cannot dial this address, and use the connections that this peer opens.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 

@@ -1,4 +1,4 @@
-//! Accepts connections from other peers, and the streams on those connections.
+//! Accepts connections from other peers, and the streams that they open on any connection.
 //!
 //! `endpoint` starts it and receives the streams in its `Incoming`. Each connection and each hello is a tracked task with a
 //! timeout. Their numbers are bounded by `handshakes`, [`CONNECTIONS_MAX`] and the stream limit of `quic`. While the queue is
@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
@@ -22,6 +22,7 @@ use crate::transport::endpoint::IncomingStream;
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
+use crate::transport::links::{Links, Origin};
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
 use crate::wire::message::{Hello, HelloResponse};
@@ -40,8 +41,7 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between log lines for the same refusal reason.
 const QUIET: Duration = Duration::from_secs(10);
 
-#[derive(Clone)]
-pub struct Acceptor {
+pub(super) struct Acceptor {
     endpoint: quinn::Endpoint,
     context: Arc<AcceptContext>,
 }
@@ -53,14 +53,40 @@ struct AcceptContext {
     tasks: TaskTracker,
     refusals: Refusals,
     handshakes: Handshakes,
+    links: Links,
+}
+
+/// Hands the connections that this peer dials to the acceptor. It does not keep the queue of streams open after a shutdown.
+pub(super) struct AcceptorHandle(Weak<AcceptContext>);
+
+impl AcceptorHandle {
+    /// Registers a connection that was dialed at `addr`, and starts to accept streams on it. Returns the peer that answered.
+    ///
+    /// # Errors
+    /// That peer has no node ID or is revoked, or the endpoint is shut down.
+    pub(super) fn adopt(&self, connection: &Connection, addr: SocketAddr) -> Result<NodeId, TransportError> {
+        let context = self.0.upgrade().ok_or(TransportError::ShutDown)?;
+        let peer = peer_of(connection)?;
+        let admitted = context.local.revocations.admit(connection.clone())?;
+        context.handshakes.reached(addr);
+        let stop = context.stop.child_token();
+        let origin = Origin::Dialed {
+            addr,
+            _accepting: stop.clone().drop_guard(),
+        };
+        context.links.add(peer.clone(), connection.clone(), origin);
+        let accepting = Arc::clone(&context).accept_streams(admitted, peer.clone());
+        context.tasks.spawn(stop.run_until_cancelled_owned(accepting));
+        Ok(peer)
+    }
 }
 
 impl Acceptor {
-    pub fn new(
+    pub(super) fn new(
         endpoint: quinn::Endpoint,
         local: LocalIdentity,
         streams: mpsc::Sender<IncomingStream>,
-        handshakes: Handshakes,
+        links: Links,
         stop: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {
@@ -73,12 +99,17 @@ impl Acceptor {
                 stop,
                 tasks,
                 refusals,
-                handshakes,
+                handshakes: Handshakes::default(),
+                links,
             }),
         }
     }
 
-    pub async fn run(self) {
+    pub(super) fn handle(&self) -> AcceptorHandle {
+        AcceptorHandle(Arc::downgrade(&self.context))
+    }
+
+    pub(super) async fn run(self) {
         let stop = self.context.stop.clone();
         // If this task panics, the guard cancels `stop`, which completes `Endpoint::ended`.
         let _ended = stop.clone().drop_guard();
@@ -143,6 +174,19 @@ impl AcceptContext {
             Err(_) => return,
         };
         handshake.succeeded();
+        self.links.add(peer.clone(), Connection::clone(&connection), Origin::Accepted);
+        Arc::clone(&self).accept_streams(Arc::clone(&connection), peer).await;
+        // If either side rejects the other's certificate, the failure is visible only in the connection's close reason.
+        let ended = connection
+            .close_reason()
+            .map(|reason| TransportError::from_connection(addr, &reason));
+        if matches!(ended, Some(TransportError::KeyMismatch { .. })) {
+            self.refusals.log(addr, ErrorCode::ClusterKeyMismatch, "key does not match");
+        }
+    }
+
+    /// Accepts the streams of one connection until it closes.
+    async fn accept_streams(self: Arc<Self>, connection: Arc<Connection>, peer: NodeId) {
         while let Ok((send, recv)) = connection.accept_bi().await {
             let context = self.clone();
             let peer = peer.clone();
@@ -154,13 +198,6 @@ impl AcceptContext {
             });
         }
         self.local.revocations.on_close(&connection);
-        // If either side rejects the other's certificate, the failure is visible only in the connection's close reason.
-        let ended = connection
-            .close_reason()
-            .map(|reason| TransportError::from_connection(addr, &reason));
-        if matches!(ended, Some(TransportError::KeyMismatch { .. })) {
-            self.refusals.log(addr, ErrorCode::ClusterKeyMismatch, "key does not match");
-        }
     }
 
     /// Reads and answers the hello of one stream, then queues the stream for its consumer.

@@ -3,11 +3,14 @@
 //! `node` creates one per peer. Gossip and flow use it to open and accept streams. Every wait has a timeout. QUIC configuration
 //! is in `quic`, and admission is in `accept` and `hello`.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quinn::VarInt;
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
+use quinn::{Connection, VarInt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -16,15 +19,15 @@ use tokio_util::task::TaskTracker;
 use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
 use crate::core::link::congestion::Congestion;
-use crate::transport::accept::{Acceptor, WAITING_MAX};
+use crate::transport::accept::{Acceptor, AcceptorHandle, WAITING_MAX};
 use crate::transport::error::TransportError;
-use crate::transport::handshakes::Handshakes;
 use crate::transport::hello::{LocalIdentity, greet};
 use crate::transport::key::{ClusterKey, KeyError};
-use crate::transport::links::{Link, Links};
+use crate::transport::links::{Destination, Links};
 use crate::transport::quic;
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
+use crate::transport::verifier::SERVER_NAME;
 use crate::wire::message::{self, Request, Response, StreamKind};
 
 /// Overall timeout for opening a stream. It is shorter than any timeout in the layers above.
@@ -105,6 +108,7 @@ struct Shared {
     local_addr: SocketAddr,
     advertise: Option<SocketAddr>,
     links: Links,
+    acceptor: AcceptorHandle,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -158,17 +162,17 @@ impl Endpoint {
         let (streams, incoming) = mpsc::channel(WAITING_MAX);
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let handshakes = Handshakes::default();
-        let acceptor = Acceptor::new(
+        let links = Links::default();
+        let accepting = Acceptor::new(
             endpoint.clone(),
             local.clone(),
             streams,
-            handshakes.clone(),
+            links.clone(),
             stop.clone(),
             tasks.clone(),
         );
-        tasks.spawn(acceptor.run());
-        let links = Links::new(handshakes);
+        let acceptor = accepting.handle();
+        tasks.spawn(accepting.run());
         let shared = Shared {
             endpoint,
             client: Mutex::new(client),
@@ -178,6 +182,7 @@ impl Endpoint {
             local_addr,
             advertise: config.advertise,
             links,
+            acceptor,
             stop,
             tasks,
         };
@@ -206,62 +211,94 @@ impl Endpoint {
         &self.shared.local.node_id
     }
 
-    /// Opens a stream to the peer at an address, reusing an existing connection if possible. Takes at most 5 s.
+    /// Opens a stream to a peer, on an existing connection if possible, whichever side dialed it. Takes at most 5 s.
     ///
     /// # Errors
     /// The key, cluster name or version does not match, the peer does not answer, or this endpoint is shut down.
-    pub async fn open(&self, addr: SocketAddr, kind: StreamKind) -> Result<Stream, TransportError> {
-        let opened = timeout(OPEN_TIMEOUT, self.open_unbounded(addr, kind)).await;
-        opened.unwrap_or_else(|_| {
-            self.shared.links.forget(addr);
-            Err(TransportError::TimedOut {
-                addr,
-                after: OPEN_TIMEOUT,
-            })
-        })
+    pub async fn open(&self, to: impl Into<Destination>, kind: StreamKind) -> Result<Stream, TransportError> {
+        let to = to.into();
+        let late = TransportError::TimedOut {
+            addr: to.addr,
+            after: OPEN_TIMEOUT,
+        };
+        timeout(OPEN_TIMEOUT, self.open_unbounded(&to, kind))
+            .await
+            .unwrap_or(Err(late))
     }
 
-    /// Sends one request to the peer at an address, on a new stream. The caller must apply a timeout to the response.
+    /// Sends one request to a peer, on a new stream. The caller must apply a timeout to the response.
     ///
     /// # Errors
     /// Any error of `open`. Also fails if the stream ends before the response, which happens if the other peer's version does not
     /// know the request.
-    pub async fn request(&self, addr: SocketAddr, question: &Request) -> Result<Response, TransportError> {
-        let mut stream = self.open(addr, StreamKind::Control).await?;
+    pub async fn request(&self, to: impl Into<Destination>, question: &Request) -> Result<Response, TransportError> {
+        let mut stream = self.open(to, StreamKind::Control).await?;
         stream.send(question).await?;
         stream.recv().await
     }
 
-    /// Returns whether connecting to `address` from here reaches the given peer.
+    /// Returns whether dialing `address` from here reaches the given peer.
     pub async fn reaches(&self, peer: &NodeId, address: &str) -> bool {
-        let Ok(address) = address.parse() else { return false };
+        let Ok(address) = address.parse::<SocketAddr>() else {
+            return false;
+        };
         self.open(address, StreamKind::Control)
             .await
             .is_ok_and(|stream| stream.peer() == peer)
     }
 
-    async fn open_unbounded(&self, addr: SocketAddr, kind: StreamKind) -> Result<Stream, TransportError> {
-        let link = self.link(addr).await?;
-        if !link.is_reused {
-            return greet(&link.connection, &self.shared.local, kind).await;
-        }
-        match timeout(REUSED_TIMEOUT, greet(&link.connection, &self.shared.local, kind)).await {
-            Ok(Err(error)) if !error.is_connection_lost() => Err(error),
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(_)) | Err(_) => {
-                self.shared.links.forget(addr);
-                let link = self.link(addr).await?;
-                greet(&link.connection, &self.shared.local, kind).await
-            }
-        }
+    /// Returns the peers whose connections showed a sign of life since the last call.
+    pub(crate) fn take_heard(&self) -> BTreeSet<NodeId> {
+        self.shared.links.take_heard()
     }
 
-    async fn link(&self, addr: SocketAddr) -> Result<Link, TransportError> {
-        if self.shared.stop.is_cancelled() {
+    /// Returns whether a peer is reached only through connections that it dialed.
+    pub fn is_inbound_only(&self, peer: &NodeId) -> bool {
+        self.shared.links.is_inbound_only(peer)
+    }
+
+    async fn open_unbounded(&self, to: &Destination, kind: StreamKind) -> Result<Stream, TransportError> {
+        let Shared { links, local, stop, .. } = &*self.shared;
+        if stop.is_cancelled() {
             return Err(TransportError::ShutDown);
         }
-        let client = self.client().clone();
-        self.shared.links.get(&self.shared.endpoint, &client, addr).await
+        if let Some(connection) = links.find(to) {
+            match timeout(REUSED_TIMEOUT, greet(&connection, local, kind)).await {
+                Ok(Err(error)) if !error.is_connection_lost() => return Err(error),
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(_)) | Err(_) => links.retire(&connection),
+            }
+        }
+        let dialed = async { greet(&self.dial(to).await?, local, kind).await };
+        // Try the remaining connection as well, because the peer may accept no new one.
+        let remaining = links.find(to);
+        let attempts = remaining.iter().map(|connection| greet(connection, local, kind).boxed());
+        select_ok(attempts.chain([dialed.boxed()])).await.map(|(stream, _)| stream)
+    }
+
+    /// Returns the connection to the destination's address, and dials if there is none.
+    async fn dial(&self, to: &Destination) -> Result<Connection, TransportError> {
+        let addr = to.addr;
+        let _dialing = self.shared.links.dial_lock(addr).lock_owned().await;
+        let (peer, connection) = match self.shared.links.dialed_at(addr) {
+            Some(found) => found,
+            None => {
+                let client = self.client().clone();
+                let connecting = self.shared.endpoint.connect_with(client, addr, SERVER_NAME);
+                let connecting = connecting.map_err(|error| match error {
+                    quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
+                    other => TransportError::lost(addr, other),
+                })?;
+                let connection = connecting
+                    .await
+                    .map_err(|error| TransportError::from_connection(addr, &error))?;
+                (self.shared.acceptor.adopt(&connection, addr)?, connection)
+            }
+        };
+        if !to.accepts(&peer) {
+            return Err(TransportError::lost(addr, "a different peer answers at this address"));
+        }
+        Ok(connection)
     }
 
     fn client(&self) -> MutexGuard<'_, quinn::ClientConfig> {

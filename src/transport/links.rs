@@ -1,103 +1,155 @@
-//! The outgoing connections of this peer, one per address.
+//! The open connections of this peer, whichever side dialed them.
 //!
-//! Used by `endpoint`. Concurrent callers for the same address share one connection attempt, and a dead connection is
-//! replaced at its next use. To bound memory, addresses without a live connection are removed whenever a new address is
-//! added.
+//! Both ends can open streams on a connection, so a peer that accepts no connections is reached through one that it dialed.
+//! Connections are therefore found by the node ID in their certificate. An address is only where to dial: peers behind different
+//! NAT gateways may have the same address.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use quinn::Connection;
+use tokio_util::sync::DropGuard;
 
-use crate::transport::error::TransportError;
-use crate::transport::handshakes::Handshakes;
-use crate::transport::verifier::SERVER_NAME;
+use crate::core::ids::NodeId;
 
-/// The connection to one address. The lock is held while connecting, so others wait for the same attempt.
-type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
+/// Where to open a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Destination {
+    /// The address to dial if there is no connection.
+    pub addr: SocketAddr,
+    /// The peer that must answer. `None` accepts any member at `addr`, as is needed for a seed.
+    pub peer: Option<NodeId>,
+}
 
-/// Outgoing connections by address.
+impl Destination {
+    pub fn peer(peer: NodeId, addr: SocketAddr) -> Self {
+        Self { addr, peer: Some(peer) }
+    }
+
+    pub(super) fn accepts(&self, peer: &NodeId) -> bool {
+        self.peer.as_ref().is_none_or(|wanted| wanted == peer)
+    }
+}
+
+impl From<SocketAddr> for Destination {
+    fn from(addr: SocketAddr) -> Self {
+        Self { addr, peer: None }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.addr.fmt(f)
+    }
+}
+
+/// Which side dialed a connection.
 #[derive(Debug)]
-pub(crate) struct Links {
-    slots: Mutex<HashMap<SocketAddr, Slot>>,
-    handshakes: Handshakes,
+pub(super) enum Origin {
+    Accepted,
+    Dialed {
+        addr: SocketAddr,
+        /// Dropping this stops the task that accepts streams, so that the connection closes with its last stream.
+        _accepting: DropGuard,
+    },
+}
+
+/// The open connections. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Links(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Oldest first.
+    open: Vec<Link>,
+    dial_locks: HashMap<SocketAddr, Weak<tokio::sync::Mutex<()>>>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Link {
-    pub connection: Connection,
-    /// True if the connection was opened for an earlier stream, and may have died unnoticed.
-    pub is_reused: bool,
+struct Link {
+    peer: NodeId,
+    connection: Connection,
+    origin: Origin,
+    /// The number of acknowledgements and keep-alives received at the last call of `Links::take_heard`.
+    frames_seen: u64,
+}
+
+impl Link {
+    fn is_dialed_at(&self, wanted: SocketAddr) -> bool {
+        matches!(self.origin, Origin::Dialed { addr, .. } if addr == wanted)
+    }
 }
 
 impl Links {
-    /// Creates an empty set. `handshakes` is notified of each address that presents the cluster key.
-    pub(crate) fn new(handshakes: Handshakes) -> Self {
-        Self {
-            slots: Mutex::default(),
-            handshakes,
-        }
-    }
-
-    /// Returns the live connection to an address, and connects if there is none.
-    ///
-    /// # Errors
-    /// The connection attempt failed. The caller must apply a timeout.
-    pub(crate) async fn get(
-        &self,
-        endpoint: &quinn::Endpoint,
-        client: &quinn::ClientConfig,
-        addr: SocketAddr,
-    ) -> Result<Link, TransportError> {
-        let slot = self.slot(addr);
-        let mut held = slot.lock().await;
-        if let Some(connection) = held.as_ref().filter(|connection| connection.close_reason().is_none()) {
-            return Ok(Link {
-                connection: connection.clone(),
-                is_reused: true,
-            });
-        }
-        *held = None;
-        let connecting = endpoint
-            .connect_with(client.clone(), addr, SERVER_NAME)
-            .map_err(|error| match error {
-                quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
-                other => TransportError::lost(addr, other),
-            })?;
-        let connection = connecting
-            .await
-            .map_err(|error| TransportError::from_connection(addr, &error))?;
-        self.handshakes.reached(addr);
-        *held = Some(connection.clone());
-        Ok(Link {
+    pub(super) fn add(&self, peer: NodeId, connection: Connection, origin: Origin) {
+        self.state().open.push(Link {
+            peer,
             connection,
-            is_reused: false,
-        })
+            origin,
+            frames_seen: 0,
+        });
     }
 
-    /// Makes the next stream use a new connection. Existing streams keep the old connection, because it may only be slow.
-    pub(crate) fn forget(&self, addr: SocketAddr) {
-        self.lock().remove(&addr);
+    /// Returns the connection that was dialed at the destination's address, or else the newest connection with its peer.
+    pub(super) fn find(&self, to: &Destination) -> Option<Connection> {
+        let state = self.state();
+        let dialed = |link: &&Link| link.is_dialed_at(to.addr) && to.accepts(&link.peer);
+        let of_peer = |link: &&Link| to.peer.as_ref() == Some(&link.peer);
+        let found = state.open.iter().find(dialed).or_else(|| state.open.iter().rfind(of_peer));
+        found.map(|link| link.connection.clone())
     }
 
-    fn slot(&self, addr: SocketAddr) -> Slot {
-        let mut slots = self.lock();
-        if let Some(slot) = slots.get(&addr) {
-            return slot.clone();
+    /// Returns the connection that was dialed at an address, and the peer that answered.
+    pub(super) fn dialed_at(&self, addr: SocketAddr) -> Option<(NodeId, Connection)> {
+        let state = self.state();
+        let link = state.open.iter().find(|link| link.is_dialed_at(addr))?;
+        Some((link.peer.clone(), link.connection.clone()))
+    }
+
+    /// Returns the lock that makes concurrent callers for one address share a connection.
+    pub(super) fn dial_lock(&self, addr: SocketAddr) -> Arc<tokio::sync::Mutex<()>> {
+        let locks = &mut self.state().dial_locks;
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&addr).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(addr, Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Makes the next stream dial again. Existing streams keep the connection, because it may only be slow. An accepted connection
+    /// is kept, because only the other side can replace it.
+    pub(super) fn retire(&self, connection: &Connection) {
+        let is_retired =
+            |link: &Link| matches!(link.origin, Origin::Dialed { .. }) && link.connection.stable_id() == connection.stable_id();
+        self.state().open.retain(|link| !is_retired(link));
+    }
+
+    /// Returns the peers that sent an acknowledgement or a keep-alive since the last call.
+    pub(super) fn take_heard(&self) -> BTreeSet<NodeId> {
+        let mut heard = BTreeSet::new();
+        for link in &mut self.state().open {
+            let received = link.connection.stats().frame_rx;
+            let frames = received.acks + received.ping;
+            if std::mem::replace(&mut link.frames_seen, frames) != frames {
+                heard.insert(link.peer.clone());
+            }
         }
-        slots.retain(|_, slot| is_used(slot));
-        slots.entry(addr).or_default().clone()
+        heard
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<SocketAddr, Slot>> {
-        // Poisoning can be ignored, because a panic between operations leaves the map consistent.
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns whether there are connections with a peer, and that peer dialed all of them.
+    pub(super) fn is_inbound_only(&self, peer: &NodeId) -> bool {
+        let state = self.state();
+        let mut links = state.open.iter().filter(|link| link.peer == *peer).peekable();
+        links.peek().is_some() && links.all(|link| matches!(link.origin, Origin::Accepted))
     }
-}
 
-fn is_used(slot: &Slot) -> bool {
-    let is_awaited = Arc::strong_count(slot) > 1;
-    let is_live = |held: &Option<Connection>| held.as_ref().is_some_and(|it| it.close_reason().is_none());
-    is_awaited || slot.try_lock().is_ok_and(|held| is_live(&held))
+    /// Locks the state, and removes the connections that have closed.
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Poisoning can be ignored, because a panic between operations leaves the state consistent.
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.open.retain(|link| link.connection.close_reason().is_none());
+        state
+    }
 }

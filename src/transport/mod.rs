@@ -9,7 +9,7 @@ pub mod hello;
 pub mod https;
 pub mod key;
 mod link_control;
-pub(crate) mod links;
+pub mod links;
 pub mod quic;
 mod rate_cap;
 pub mod rate_limit;

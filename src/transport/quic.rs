@@ -42,7 +42,7 @@ const STALL_MS: u64 = 100;
 const SOCKET_BUFFER_BYTES_MAX: u64 = 64 << 20;
 /// Idle timeout of a connection, slightly longer than three keep-alive intervals.
 const IDLE: Duration = Duration::from_secs(15);
-/// Silence after which a keep-alive is sent.
+/// Silence after which a keep-alive is sent. It also keeps the mapping of a NAT gateway, which typically expires after 30 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// Maximum streams that another peer may have open on one connection: one per job, plus gossip and requests. A peer's `capacity`
 /// is 64 by default.
@@ -122,17 +122,17 @@ pub fn configs(
     let mut client = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls.client).map_err(no_suite)?));
     let server = QuicServerConfig::try_from(tls.server).map_err(no_suite)?;
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));
-    // Only the side that connected opens streams, so the client allows no incoming streams.
-    client.transport_config(Arc::new(transport(0, congestion, windows)));
+    let transport = Arc::new(transport(congestion, windows));
+    client.transport_config(Arc::clone(&transport));
     server
-        .transport_config(Arc::new(transport(STREAMS_MAX, congestion, windows)))
+        .transport_config(transport)
         .max_incoming(INCOMING_MAX)
         .incoming_buffer_size(INCOMING_BYTES_MAX)
         .incoming_buffer_size_total(INCOMING_BYTES_TOTAL_MAX);
     Ok((client, server))
 }
 
-fn transport(streams_max: u32, congestion: Congestion, windows: Windows) -> TransportConfig {
+fn transport(congestion: Congestion, windows: Windows) -> TransportConfig {
     let window = |bytes| VarInt::from_u64(bytes).expect("below 4 GiB");
     let mut config = TransportConfig::default();
     config
@@ -141,7 +141,7 @@ fn transport(streams_max: u32, congestion: Congestion, windows: Windows) -> Tran
         .stream_receive_window(window(windows.stream_bytes))
         .receive_window(window(windows.receive_bytes))
         .send_window(windows.send_bytes)
-        .max_concurrent_bidi_streams(VarInt::from_u32(streams_max))
+        .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
         .congestion_controller_factory(Arc::new(LinkControls(congestion)));

@@ -1,6 +1,6 @@
 //! Refuses the connections of revoked peers, and closes those that are open when a peer is revoked.
 //!
-//! `accept` passes every incoming connection through the filter, and `hello` does the same for the connection of every outgoing
+//! `accept` passes every connection through the filter, and `hello` does the same for the connection of every outgoing
 //! stream. The list comes from `actors::access`.
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ pub struct RevocationFilter(Arc<Mutex<FilterState>>);
 #[derive(Debug, Default)]
 struct FilterState {
     list: RevocationList,
-    /// One entry for each incoming connection and each outgoing stream. The references are weak, because a connection closes when
+    /// One entry for each connection and each outgoing stream. The references are weak, because a connection closes when
     /// its last handle is dropped.
     admitted: Vec<Weak<Connection>>,
     /// Cancelled when another member refuses this peer because it is revoked.

@@ -37,7 +37,7 @@ use crate::wire::json::Json;
 
 /// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
 /// mismatch. Peers with a different version are rejected.
-pub const WIRE_VERSION: u32 = 1;
+pub const WIRE_VERSION: u32 = 2;
 
 /// A message type with its own frame kind. If the kind has the [`DATA`] bit set, the message may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {
@@ -233,10 +233,8 @@ pub enum Request {
     PlanTables {
         spec: Json<JobSpec>,
     },
-    /// Checks whether the receiving peer can reach a job's target and a peer for its source. Read-only.
-    CanServe {
-        spec: Json<JobSpec>,
-    },
+    /// No longer sent. It keeps the numbers of the following variants.
+    Retired,
     /// Runs one part of `peer check` on the receiving peer. Read-only.
     Check {
         /// The part to run, and its inputs.
@@ -286,8 +284,9 @@ pub enum Request {
     },
     /// Returns the receiving peer's health report, for alerts.
     Health,
-    /// Asks the receiving peer to connect back to the sender at the sender's advertised address.
+    /// Asks the receiving peer to dial the sender.
     CallBack {
+        /// The sender's `advertise.peer`; empty if it is not set.
         address: String,
     },
 }
@@ -324,11 +323,8 @@ pub enum Response {
         /// The job's tables, or the reason why they could not be determined.
         plan: Json<TablesPlan>,
     },
-    /// Response to `CanServe`.
-    Serves {
-        /// Whether the responding peer can reach both the target and a source peer.
-        is_able: bool,
-    },
+    /// No longer sent. It keeps the numbers of the following variants.
+    Retired,
     Checked {
         report: Json<CheckReport>,
     },
@@ -366,7 +362,7 @@ pub enum Response {
     },
     CalledBack {
         is_reached: bool,
-        /// The address that the answering peer advertises.
+        /// The responding peer's `advertise.peer`; empty if it is not set.
         address: String,
     },
 }
@@ -375,8 +371,6 @@ pub enum Response {
 pub struct GossipPacket {
     /// The datagram, exactly as the gossip library produced it.
     pub bytes: Vec<u8>,
-    /// The sender's gossip address.
-    pub from: String,
 }
 
 /// Steps of comparing and exchanging job records.

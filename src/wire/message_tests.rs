@@ -99,7 +99,7 @@ fn subscribe() -> Subscribe {
 }
 
 golden! {
-    hello_has_golden_bytes: Hello { wire_version: WIRE_VERSION, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
+    hello_has_golden_bytes: Hello { wire_version: 1, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
     hello_accepted_has_golden_bytes: HelloResponse::Accepted => "010100";
     hello_refused_has_golden_bytes: HelloResponse::Refused { code: "PEER1202".into(), text: "no".into() } => "010101085045455231323032026e6f";
     subscribe_has_golden_bytes: subscribe() => with_json(&with_json("0101066f726465727301fb2c0102026e31", SPEC, ""), PROGRESS, "fc00001000");
@@ -129,10 +129,8 @@ golden! {
     leaves_has_golden_bytes: Response::Leaves { is_changed: true } => "01010601";
     plan_tables_has_golden_bytes: Request::PlanTables { spec: Json::new(spec()) } => with_json("010106", SPEC, "");
     tables_planned_has_golden_bytes: Response::TablesPlanned { plan: Json::new(TablesPlan::default()) } => with_json("010107", r#"{"tables":null,"faults":[]}"#, "");
-    can_serve_has_golden_bytes: Request::CanServe { spec: Json::new(spec()) } => with_json("010107", SPEC, "");
     inspect_target_has_golden_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010109016a";
     target_seen_has_golden_bytes: Response::TargetSeen { inspection: Json::new(TargetInspection::default()) } => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
-    serves_has_golden_bytes: Response::Serves { is_able: true } => "01010801";
     check_has_golden_bytes: Request::Check { question: Json::new(CheckRequest::new(CheckPart::Reach, &spec())) } => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
     checked_has_golden_bytes: Response::Checked { report: Json::new(CheckReport::default()) } => with_json("010109", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"clock":null}"#, "");
     share_access_has_golden_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010c027b7d027b7d";
@@ -152,7 +150,7 @@ golden! {
     health_has_golden_bytes: Response::Health { health: json(HEALTH) } => with_json("010111", HEALTH, "");
     call_back_has_golden_bytes: Request::CallBack { address: "a".into() } => "0101110161";
     called_back_has_golden_bytes: Response::CalledBack { is_reached: true, address: "a".into() } => "010112010161";
-    gossip_has_golden_bytes: GossipPacket { bytes: vec![1, 2], from: "a".into() } => "01010201020161";
+    gossip_has_golden_bytes: GossipPacket { bytes: vec![1, 2] } => "0101020102";
     root_has_golden_bytes: TableSync::Root { hash: "ab".into() } => "010100026162";
     hashes_have_golden_bytes: TableSync::Hashes { records: vec![(JobName("j".into()), "ab".into())] } => "01010101016a026162";
     want_has_golden_bytes: TableSync::Want { names: vec![JobName("j".into())] } => "01010201016a";
@@ -234,7 +232,7 @@ proptest! {
         for message in [Response::Version { version: a.clone() }, refused] {
             prop_assert_eq!(round_trip(&message), Ok(message));
         }
-        let packet = GossipPacket { bytes, from: a };
+        let packet = GossipPacket { bytes };
         prop_assert_eq!(round_trip(&packet), Ok(packet));
     }
 

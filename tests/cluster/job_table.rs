@@ -157,7 +157,7 @@ async fn submitted_record_is_pushed_to_all_peers() {
     let dir = tempfile::tempdir().unwrap();
     let members = start_all(&Network::new(), dir.path(), 5).await;
     let bytes = members[2].table.submit("orders", "first");
-    let others = members[2].node.membership.live_addresses();
+    let others = members[2].node.membership.neighbors();
     assert_eq!(others.len(), 4);
     let failed = push(&members[2].node.endpoint, &others, &[bytes]).await;
     assert!(failed.is_empty(), "{failed:?}");

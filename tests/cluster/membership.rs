@@ -78,7 +78,7 @@ async fn five_peers_discover_each_other_and_share_state() {
     let is_cleared = facts.wait_for(|all| all.iter().all(|peer| peer.tasks.is_empty()));
     tokio::time::timeout(SOON, is_cleared).await.unwrap().unwrap();
     assert!(nodes[4].membership.heartbeats().values().all(|count| *count > 0));
-    assert_eq!(nodes[4].membership.live_addresses().len(), 4);
+    assert_eq!(nodes[4].membership.neighbors().len(), 4);
     stop(nodes).await;
 }
 
@@ -196,7 +196,7 @@ async fn oversized_gossip_value_is_refused() {
 }
 
 /// A packet that makes the library panic (in debug builds): a digest of more peers than fit its packet size.
-fn poison(from: SocketAddr) -> GossipPacket {
+fn poison() -> GossipPacket {
     let mut bytes = Vec::new();
     45_139_u16.serialize(&mut bytes); // magic number
     0_u8.serialize(&mut bytes); // version
@@ -209,10 +209,7 @@ fn poison(from: SocketAddr) -> GossipPacket {
         }
     }
     "test".serialize(&mut bytes); // cluster
-    GossipPacket {
-        bytes,
-        from: from.to_string(),
-    }
+    GossipPacket { bytes }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -231,7 +228,7 @@ async fn gossip_survives_a_library_panic() {
     }));
     let mut stream = nodes[1].endpoint.open(nodes[0].address(), StreamKind::Gossip).await.unwrap();
     let heard = nodes[1].membership.heartbeats();
-    stream.send(&poison(nodes[1].address())).await.unwrap();
+    stream.send(&poison()).await.unwrap();
     // The packet causes a panic only if the library is built with overflow checks, as `scripts/test --long` does.
     if std::env::var_os("PEER_TEST_CHECKED_GOSSIP").is_some() {
         let has_panicked = || async { (panics.load(Ordering::Relaxed) > 0).then_some(()) };
@@ -268,7 +265,7 @@ async fn partition_is_seen_by_both_sides_and_heals() {
     for (node, others) in [(&nodes[0], ["c", "d"]), (&nodes[3], ["a", "b"])] {
         let are_dead = |roster: &[Member]| others.iter().all(|name| state_of(roster, name) == [MemberState::Dead]);
         node.until("the other side dead", SOON, are_dead).await;
-        assert_eq!(node.membership.live_addresses().len(), 1, "its own side lives");
+        assert_eq!(node.membership.neighbors().len(), 1, "its own side lives");
     }
     for node in &nodes[2..] {
         network.put(node, 0);

@@ -9,6 +9,7 @@ mod maintenance;
 mod many_jobs;
 mod membership;
 mod misconfiguration;
+mod nat;
 mod nomination_sim;
 mod reachability;
 mod state_snapshot;

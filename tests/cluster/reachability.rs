@@ -1,16 +1,18 @@
-//! A job that asks for a peer that reaches its target waits, says why, and starts by itself on the first peer that does.
+//! A job runs only on peers that can log in to its databases. Until there is one, the job waits and says why.
 //!
 //! All peers of the test are on one machine; what one of them lacks is the password, which it takes from its environment.
 
 use crate::support;
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use serde_json::Value;
 use support::accounts;
 use support::cluster::TestCluster;
-use support::peers::TestPeer;
-use support::servers::servers;
+use support::peers::{TestPeer, peer_command};
+use support::servers::{Server, servers};
 use support::wait::until;
 
 const JOB: &str = "reach";
@@ -77,4 +79,74 @@ fn job_waits_for_a_peer_that_can_reach_its_target() {
     let after = (status["sink"]["peer"].as_str(), status["sink"]["epoch"].as_u64());
     assert_eq!(after, (Some("bj-2"), Some(epoch + 1)));
     assert_eq!(cluster.runtime.block_on(cluster.difference("t")), None);
+}
+
+/// Sets the secret of one side on one peer, as an operator would, and returns the job's login for it.
+fn set_secret(peer: &TestPeer, name: &str, user: &str, server: Server) -> String {
+    let mut command = peer_command();
+    command.args(["secret", "set", name, "--use", "read", "--use", "write"]);
+    command.args(["--for", &format!("127.0.0.1:{}", server.port)]);
+    command.args(["--certificate", &format!("sha256:{}", server.certificate())]);
+    let password = peer.data_dir().join(format!("{name}.password"));
+    std::fs::write(&password, accounts::PASSWORD).unwrap();
+    std::fs::set_permissions(&password, Permissions::from_mode(0o600)).unwrap();
+    let output = command
+        .arg("--password-file")
+        .arg(password)
+        .arg("--data-dir")
+        .arg(peer.data_dir())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    format!("user = \"{user}\"\npassword = {{ secret = \"{name}\" }}\n")
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn secrets_keep_tasks_in_their_sites_and_a_cut_is_reported_as_a_cut() {
+    let cluster = TestCluster::builder("sites").tables(&["t"]).peer_per_site().build();
+    let near_source = cluster.peers.peer("site0");
+    let near_target = cluster.peers.peer("site1");
+    let source = set_secret(near_source, "shop-source", accounts::SOURCE, cluster.source);
+    let target = set_secret(near_target, "shop-target", accounts::TARGET, servers().target);
+    let file = cluster.rewritten_file(|text| {
+        let text = accounts::with_login(text, accounts::SOURCE, &source);
+        accounts::with_login(&text, accounts::TARGET, &target)
+    });
+    cluster.start_job_from(&file);
+    let status = cluster.status();
+    assert_eq!([&status["source"]["peer"], &status["sink"]["peer"]], ["site0", "site1"]);
+    let rows = status["placement"].as_array().unwrap();
+    let excluded: Vec<&Value> = rows
+        .iter()
+        .filter(|row| row["verdict"] == "excluded")
+        .map(|row| &row["rule"])
+        .collect();
+    assert_eq!(
+        excluded,
+        ["missing secret shop-source", "missing secret shop-target"],
+        "{status:#}"
+    );
+
+    cluster.set_cut(true);
+    for (peer, other) in [(near_source, "site1"), (near_target, "site0")] {
+        let is_reported = |status: &Value| {
+            status["reason"]
+                .as_str()
+                .is_some_and(|reason| reason.contains("the link is cut"))
+        };
+        let status = cluster.await_status_on(peer, "the cut is reported", is_reported);
+        let reason = status["reason"].as_str().unwrap();
+        assert!(reason.contains(&format!("cannot reach {other}")), "{reason}");
+        assert!(!status["errors"].to_string().contains("PEER2082"), "{status:#}");
+    }
+    let check = near_target.json(&["check", &file]).expect_err("the source cannot be checked");
+    assert!(
+        check.contains("the link is cut") && !check.contains("PEER2082 secret `shop-source`"),
+        "{check}"
+    );
+
+    cluster.set_cut(false);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after the cut')"]);
+    cluster.await_equal(Duration::from_secs(60));
 }

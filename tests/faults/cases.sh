@@ -1,9 +1,9 @@
 # The fault cases, each a story of `begin`, faults and `takeover`s. `short` is true in a short run. A case fails by `fail`, or
 # by any command that fails; `check_all` judges it afterwards.
 
-CASES_SHORT=(checkers kill-sink kill-source freeze-sink cut-from-target flapping restart-all target-killed two-sides seeds)
-CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source partition-without-source one-way
-    frozen-but-one rolling thousand-jobs no-fence calm)
+CASES_SHORT=(checkers kill-sink kill-source freeze-sink cut-from-target flapping restart-all target-killed two-sides seeds nat
+    partition-without-source)
+CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source one-way frozen-but-one rolling thousand-jobs no-fence calm)
 
 # begin PEER…: a cluster of these and a job that streams.
 begin() {
@@ -193,10 +193,64 @@ case_partition_without_source() {
     for name in sh-1 sh-2; do sever "$owner" "$name"; done
     takeover "$fault_at"
     [[ $(owner_of sink) != "$owner" ]] || fail "$owner kept the sink without a source"
+    await 20 "status says that $owner has no link to a source peer" has_verdict "$owner" unreachable
     calm "$($short && echo 10 || echo 60)"
     heal
     await_row 30
     at_most 1 owner "one cut, and the new owner keeps the job"
+}
+
+has_verdict() { [[ $(seen "next(p['verdict'] for p in v['placement'] if p['task'] == 'sink' and p['peer'] == '$1')") == "$2" ]]; }
+
+# Both peers of Beijing can only dial out. A job runs in each direction, and only its secrets keep its tasks in their sites.
+case_nat() {
+    local as_in_readme=true owner back_writer
+    start_nat
+    begin "${PEERS[@]}"
+    reversed submit_job "$case-back"
+    [[ $(ask sh-1 members | json 'sorted(m["name"] for m in v["members"] if m.get("dials_out_only"))') == "['bj-1', 'bj-2']" ]] ||
+        fail "sh-1 does not list the peers of beijing as dialing out only"
+    record_views streaming
+
+    for owner in "$(owner_of sink)" "$(reversed owner_of source)" "$(reversed owner_of sink)"; do
+        fault "kill -9 $owner"
+        kill_peers "$owner"
+        takeover_of_both
+        start_again "$owner"
+        await 20 "every peer sees 4 members" all_see 4
+    done
+
+    fault "the gateway loses its mappings"
+    drop_nat_mappings
+    takeover_of_both
+
+    fault "the sites are cut, and the gateway loses its mappings"
+    sever shanghai beijing
+    drop_nat_mappings
+    for owner in "${PEERS[@]}"; do await 30 "$owner reports the cut" reports_cut "$owner"; done
+    record_views cut
+    $short || calm 30
+    heal
+    fault_at=$(now_ms)
+    takeover_of_both
+
+    stop_writer
+    reversed stop_writer
+    fault "nothing is written for longer than the gateway keeps a mapping"
+    calm "$($short && echo 12 || echo 120)"
+    ask sh-1 node drain bj-1 >"$case_dir/drain.json" || fail "a command for a peer behind the NAT: $(<"$case_dir/drain.json")"
+    reversed await_row 20
+    reversed check_epochs
+    reversed check_rows
+}
+takeover_of_both() { takeover "$fault_at"; reversed takeover "$fault_at"; }
+reports_cut() { [[ $(ask "$1" status "$job" | json 'v["reason"]') == *"the link is cut"* ]]; }
+# Keeps what an operator sees in each site, with the case's logs.
+record_views() {
+    local name
+    for name in sh-1 bj-1; do
+        PEER_ADDRESS=127.0.0.1:7422 in_node "$name" sh -c '"$0" members; "$0" status "$1"' "$peer" "$job" >"$case_dir/$1-$name.txt" 2>&1
+    done
 }
 
 # What was on its way still arrives: the owner works for a while after the cut, and is believed as long as it commits.

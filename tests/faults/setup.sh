@@ -4,8 +4,20 @@
 PEERS=(sh-1 sh-2 bj-1 bj-2)
 ROWS=400 # accounts the writer works on
 
-source_sql() { scripts/mysql client "$work/source" -N -B -e "$1"; }
-target_sql() { scripts/mysql client "$work/target" -N -B -e "$1"; }
+declare -A SITE=([source]=shanghai [target]=beijing)
+source_server=source target_server=target
+# If true, peers start and jobs are written as the README describes: with `peer join`, with secrets, and without constraints.
+as_in_readme=false
+
+source_sql() { scripts/mysql client "$work/$source_server" -N -B -e "$1"; }
+target_sql() { scripts/mysql client "$work/$target_server" -N -B -e "$1"; }
+
+# reversed COMMAND…: runs a command for the case's second job, which replicates from Beijing to Shanghai.
+reversed() {
+    local source_server=target target_server=source job=$job-back schema=${schema}_back meta=${meta}_back writer=${back_writer:-}
+    "$@"
+    back_writer=$writer
+}
 
 # Ends the case with a verdict.
 fail() { echo "FAILED: $*" >"$case_dir/verdict"; exit 1; }
@@ -31,13 +43,18 @@ start_server() {
 
 # Every peer is told of all others, so that all may start at once.
 start_peer() {
-    local name=$1 site=beijing
-    [[ $name != sh-* ]] || site=shanghai
+    local name=$1 server=target secrets=()
+    local command=(start --config "$case_dir/cluster.toml" --listen "${ADDRESS[$name]}:7420")
+    [[ $name != sh-* ]] || server=source
+    if $as_in_readme; then
+        command=(join --seed "${ADDRESS[sh-1]}")
+        [[ $name != sh-1 ]] || command=(start)
+        secrets=(PEER_SECRET_"${server^^}"{=,_FOR="${ADDRESS[$server]}:3306",_USES=read\,write})
+    fi
     mkdir -p "$case_dir/$name"
     rm -f "$case_dir/$name/run.json"
-    PEER_LOG=${PEER_LOG:-peer=debug,info} ip netns exec "$prefix-$name" "$peer" start --config "$case_dir/cluster.toml" --name "$name" \
-        --datacenter "$site" --listen "${ADDRESS[$name]}:7420" --data-dir "$case_dir/$name" --key-file "$work/cluster.key" \
-        >/dev/null 2>>"$case_dir/$name.log" &
+    env "${secrets[@]}" PEER_LOG="${PEER_LOG:-peer=debug,info}" ip netns exec "$prefix-$name" "$peer" "${command[@]}" --name "$name" \
+        --datacenter "${SITE[$server]}" --data-dir "$case_dir/$name" --key-file "$work/cluster.key" >/dev/null 2>>"$case_dir/$name.log" &
     echo $! >"$work/$name.pid"
     disown
 }
@@ -94,9 +111,9 @@ submit_job() {
         INSERT INTO $schema.accounts WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $ROWS) SELECT i, 0, 'new' FROM n;"
     {
         printf 'name = "%s"\n' "$job"
-        job_end source shanghai 'start = "snapshot"'
+        job_end source "$source_server" 'start = "snapshot"'
         printf '[[tables]]\nschema = "%s"\ntable = "%s"\n' "$schema" accounts "$schema" ledger "$schema" marks
-        job_end sink beijing "meta_schema = \"$meta\""
+        job_end sink "$target_server" "meta_schema = \"$meta\""
     } >"$case_dir/job.toml"
     ask sh-1 submit "$case_dir/job.toml" >"$case_dir/submit.json" || fail "submit: $(<"$case_dir/submit.json")"
     await 40 "the job streams" streams
@@ -105,17 +122,20 @@ submit_job() {
     await_row 20 >/dev/null
 }
 
+# job_end TASK SERVER LINE
 job_end() {
-    local server=$1
-    [[ $1 != sink ]] || server=target
-    printf '[%s]\nkind = "mysql"\nhost = "%s"\nport = 3306\nuser = "root"\npassword = ""\n%s\n' "$1" "${ADDRESS[$server]}" "$3"
-    printf '[[%s.constraint]]\nattribute = "${node.datacenter}"\nvalue = "%s"\n' "$1" "$2"
+    printf '[%s]\nkind = "mysql"\nhost = "%s"\nport = 3306\nuser = "root"\n%s\n' "$1" "${ADDRESS[$2]}" "$3"
+    if $as_in_readme; then
+        printf 'password = { secret = "%s" }\n' "$2"
+    else
+        printf 'password = ""\n[[%s.constraint]]\nattribute = "${node.datacenter}"\nvalue = "%s"\n' "$1" "${SITE[$2]}"
+    fi
 }
 
 # Two rows per transaction, some rolled back, about 40 a second, at most ten minutes.
 start_writer() {
     touch "$case_dir/writing"
-    write | scripts/mysql client "$work/source" --force "$schema" >/dev/null 2>"$case_dir/writer.log" &
+    write | scripts/mysql client "$work/$source_server" --force "$schema" >/dev/null 2>"$case_dir/writer.log" &
     writer=$!
 }
 write() {

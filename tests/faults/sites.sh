@@ -51,3 +51,17 @@ drop() { router rule add pref "$1" from "${ADDRESS[$2]}" to "${ADDRESS[$3]}" bla
 sever() { sever_one_way "$1" "$2" && sever_one_way "$2" "$1"; }
 sever_one_way() { drop "$RULES_OF_CUTS" "$1" "$2"; }
 heal() { while router rule delete pref "$RULES_OF_CUTS" 2>/dev/null; do :; done; }
+
+# Puts Beijing behind a gateway that gives every flow a random port, and lets no new flow in. A mapping expires after 10 s of silence.
+start_nat() {
+    in_node router nft -f - <<RULES
+table ip gateway {
+    chain translate { type nat hook postrouting priority srcnat; ip saddr ${ADDRESS[beijing]} ip daddr ${ADDRESS[shanghai]} masquerade random; }
+    chain protect { type filter hook forward priority filter; ip saddr ${ADDRESS[shanghai]} ip daddr ${ADDRESS[beijing]} ct state new drop; }
+    chain ignore { type filter hook input priority filter; meta l4proto udp drop; }
+}
+RULES
+    in_node router sh -c 'for limit in /proc/sys/net/netfilter/nf_conntrack_udp_timeout*; do echo 10 >"$limit"; done'
+}
+drop_nat_mappings() { in_node router conntrack --flush 2>/dev/null; }
+stop_nat() { in_node router nft flush ruleset && drop_nat_mappings; }

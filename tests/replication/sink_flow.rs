@@ -406,17 +406,3 @@ async fn slow_statement_on_a_healthy_target_does_not_time_out() {
     );
     harness.end().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs MySQL"]
-async fn sink_relocates_when_it_cannot_reach_a_source() {
-    let fixture = TargetFixture::new("relocate").await;
-    let mut harness = SinkHarness::start_with_peer::<Target>(spec(&fixture, GROUP_BYTES), mysql_sink, Some("bj-1"));
-    let _source = streaming(&fixture, &mut harness).await;
-    harness.source.shutdown().await;
-    // Two tries of 5 s.
-    let error = harness.ended(Duration::from_secs(45)).await.expect_err("gives way");
-    assert!(matches!(&error, FlowError::Relocated { peer } if peer == "bj-1"), "{error}");
-    assert_eq!(error.disposition(), Disposition::Replace);
-    assert_eq!(recorded(&fixture, "fence", "owner_id").await, "", "the fence was released");
-}

@@ -56,14 +56,31 @@ impl Network {
         seeds: &[SocketAddr],
         table: Option<Arc<dyn SharedJobTable>>,
     ) -> Node {
-        let relay = bind(address).await;
+        self.start_node(Some(bind(address).await), address, name, dir, seeds, table)
+            .await
+    }
+
+    /// Starts a peer that only dials out. It advertises `address`, where nothing reaches it.
+    pub async fn start_behind_nat(&self, address: SocketAddr, name: &str, dir: &Path, seeds: &[SocketAddr]) -> Node {
+        self.start_node(None, address, name, dir, seeds, None).await
+    }
+
+    async fn start_node(
+        &self,
+        relay: Option<UdpSocket>,
+        address: SocketAddr,
+        name: &str,
+        dir: &Path,
+        seeds: &[SocketAddr],
+        table: Option<Arc<dyn SharedJobTable>>,
+    ) -> Node {
         let store = Store::open(dir, || NodeId(format!("{:016x}", rand::random::<u64>()))).unwrap();
         let (id, generation) = store.identity();
         let any = "127.0.0.1:0".parse().unwrap();
         let mut config = EndpointConfig::new(any, id, self.key.clone(), "test");
-        config.advertise = Some(relay.local_addr().unwrap());
+        config.advertise = Some(relay.as_ref().map_or(address, |relay| relay.local_addr().unwrap()));
         let (endpoint, mut incoming) = Endpoint::bind(config).unwrap();
-        let relay = tokio::spawn(relay_packets(relay, endpoint.local_addr(), Arc::clone(&self.sides)));
+        let relay = relay.map(|relay| tokio::spawn(relay_packets(relay, endpoint.local_addr(), Arc::clone(&self.sides))));
         let config = MembershipConfig {
             generation,
             profile: Profile {
@@ -150,7 +167,7 @@ pub struct Node {
     pub endpoint: Endpoint,
     pub membership: Membership,
     _store: Store,
-    relay: JoinHandle<()>,
+    relay: Option<JoinHandle<()>>,
     pump: JoinHandle<()>,
 }
 
@@ -162,7 +179,7 @@ impl Node {
 
     /// Ends it as a killed process ends: nobody is told anything.
     pub async fn kill(self) {
-        self.relay.abort();
+        self.relay.iter().for_each(JoinHandle::abort);
         self.pump.abort();
         self.membership.shutdown().await;
         self.endpoint.shutdown().await;

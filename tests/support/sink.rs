@@ -44,15 +44,6 @@ pub struct SinkHarness {
 impl SinkHarness {
     /// Starts the flow of a job. `target_of` returns the settings of its sink.
     pub fn start<S: Sink + Sync + 'static>(spec: JobSpec, target_of: impl FnOnce(&JobSpec) -> S::Spec) -> Self {
-        Self::start_with_peer::<S>(spec, target_of, None)
-    }
-
-    /// The same beside a peer that reaches the target and a source.
-    pub fn start_with_peer<S: Sink + Sync + 'static>(
-        spec: JobSpec,
-        target_of: impl FnOnce(&JobSpec) -> S::Spec,
-        better_peer: Option<&'static str>,
-    ) -> Self {
         let key = ClusterKey::generate().expect("random numbers");
         let ((source, sources), (endpoint, _)) = (bind(&key, "source"), bind(&key, "sink"));
         let peer = SourcePeer {
@@ -92,7 +83,6 @@ impl SinkHarness {
                 }
             }),
             leave_source: Arc::new(|_| Box::pin(std::future::pending())),
-            find_better_peer: Arc::new(move || Box::pin(std::future::ready(better_peer.map(str::to_owned)))),
             events: events_in,
             status: status_in,
             window_bytes: 1 << 20,

@@ -4,3 +4,4 @@ mod congestion;
 mod connections;
 mod link;
 mod link_settings;
+mod nat;

@@ -4,7 +4,6 @@
 //! started the exchange also fetches the audit entries that it lacks. A command that changes a token contacts all peers
 //! immediately, so the token is valid everywhere when the command returns.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,6 +23,8 @@ use crate::core::ids::NodeId;
 use crate::core::member::{MemberState, find};
 use crate::core::stable_hash::hex256;
 use crate::gossip::keys::Fact;
+use crate::gossip::view::PeerFacts;
+use crate::transport::links::Destination;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -91,14 +92,14 @@ impl SharedAccess {
             let is_outdated = self.is_outdated();
             let differs = peers.iter().filter(|peer| {
                 let theirs = peer.access_root.as_ref();
-                !peer.is_self && peer.is_live() && theirs.is_some_and(|theirs| is_outdated || *theirs != root)
+                peer.is_neighbor() && theirs.is_some_and(|theirs| is_outdated || *theirs != root)
             });
-            let differing: Vec<SocketAddr> = differs.map(|peer| peer.address).collect();
+            let differing: Vec<Destination> = differs.map(PeerFacts::destination).collect();
             if differing.is_empty() {
                 continue;
             }
             turn = turn.wrapping_add(1);
-            let address = differing[turn % differing.len()];
+            let address = &differing[turn % differing.len()];
             if stop.run_until_cancelled(self.exchange(address)).await == Some(false) {
                 debug!(%address, "cannot synchronize tokens and the audit log");
             }
@@ -115,7 +116,7 @@ impl SharedAccess {
             .filter(|peer| !peer.is_self && peer.state != MemberState::Left && !revoked.has_node(&peer.id));
         let asked = others.map(|peer| async {
             let name = find(&roster, &peer.id).map_or_else(|| peer.id.0.clone(), |member| member.name.clone());
-            (name, peer.is_live() && self.exchange(peer.address).await)
+            (name, peer.is_neighbor() && self.exchange(&peer.destination()).await)
         });
         let answers = join_all(asked).await;
         let silent: Vec<String> = answers
@@ -154,17 +155,17 @@ impl SharedAccess {
     }
 
     /// Synchronizes with one peer. Returns false if that peer did not respond.
-    async fn exchange(&self, address: SocketAddr) -> bool {
+    async fn exchange(&self, address: &Destination) -> bool {
         let (has_revocations, has_tokens) = tokio::join!(self.exchange_revocations(address), self.exchange_tokens(address));
         has_revocations && has_tokens
     }
 
     /// Exchanges revocations with one peer. Returns whether that peer now has all of this peer's revocations.
-    async fn exchange_revocations(&self, address: SocketAddr) -> bool {
+    async fn exchange_revocations(&self, address: &Destination) -> bool {
         let mine = self.revocations.list();
         let has_none = mine.is_empty();
         let question = Request::ShareRevocations { list: Json::new(mine) };
-        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
+        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address.clone(), &question)).await;
         let Ok(Ok(Response::RevocationsShared { list })) = asked else {
             return has_none;
         };
@@ -178,12 +179,12 @@ impl SharedAccess {
         }
     }
 
-    async fn exchange_tokens(&self, address: SocketAddr) -> bool {
+    async fn exchange_tokens(&self, address: &Destination) -> bool {
         let question = Request::ShareAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
         };
-        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
+        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address.clone(), &question)).await;
         let Ok(Ok(Response::AccessShared { tokens, records })) = asked else {
             return false;
         };
@@ -194,9 +195,9 @@ impl SharedAccess {
         let peers = self.me.membership().facts().borrow().clone();
         let is_forged = |list: &NodeId| {
             let owner = list.0.split('/').next();
-            peers
-                .iter()
-                .any(|peer| Some(peer.id.0.as_str()) == owner && (peer.is_self || peer.is_live() && peer.address != address))
+            peers.iter().any(|peer| {
+                Some(peer.id.0.as_str()) == owner && (peer.is_self || peer.is_neighbor() && peer.destination() != *address)
+            })
         };
         let mut records = records.into_inner();
         records.retain(|record| !is_forged(&record.node));

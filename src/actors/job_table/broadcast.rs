@@ -64,8 +64,8 @@ async fn push(me: &PeerContext, table: &watch::Receiver<Arc<TableView>>, jobs: V
     let view = table.borrow().clone();
     let names: BTreeSet<&JobName> = jobs.iter().map(|job| &job.name).collect();
     let records: Vec<Vec<u8>> = names.into_iter().filter_map(|name| view.record_bytes(name)).collect();
-    let addresses = me.membership().live_addresses();
-    let pushed = timeout(PUSH_TIMEOUT, table_sync::push(me.endpoint(), &addresses, &records)).await;
+    let peers = me.membership().neighbors();
+    let pushed = timeout(PUSH_TIMEOUT, table_sync::push(me.endpoint(), &peers, &records)).await;
     let Ok(failed) = pushed else {
         // It is unknown which peers received the push, so send no reply. Waiting callers then assume that only this peer has the
         // change.
@@ -77,7 +77,7 @@ async fn push(me: &PeerContext, table: &watch::Receiver<Arc<TableView>>, jobs: V
     for (address, error) in &failed {
         debug!(%address, %error, "push failed; the next table exchange will deliver the change");
     }
-    let count = 1 + addresses.len() - failed.len();
+    let count = 1 + peers.len() - failed.len();
     for reply in jobs.into_iter().filter_map(|job| job.reply) {
         // A send error only means that the caller has stopped waiting.
         let _ = reply.send(count);

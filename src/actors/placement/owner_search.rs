@@ -16,6 +16,7 @@ use crate::core::ids::{JobId, NodeId};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
 use crate::flow::sink::OwnershipStore;
+use crate::wire::message::Request;
 
 /// An owner that has not written to the target for this long is considered gone. Heartbeats are written every 2 s and read every
 /// second.
@@ -64,7 +65,7 @@ async fn probe_owner(me: &PeerContext, search: &Search) -> Option<Duration> {
 }
 
 async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
-    me.ping(peer?).await.then_some(PROTECTION)
+    me.request(peer?, &Request::Ping, PING_TIMEOUT).await.map(|_| PROTECTION)
 }
 
 /// Checks whether another owner of this cluster has just committed or sent a heartbeat. An owner from another cluster is ignored

@@ -1,4 +1,5 @@
-//! Probes the databases that jobs refer to as `attr.reach.<host:port>`, and publishes by gossip which of them answer.
+//! Publishes by gossip what this peer can log in to: the secrets that it holds, and which of the databases that jobs refer to as
+//! `attr.reach.<host:port>` answer.
 //!
 //! `node` starts it. It finds the databases in the job table. Each probe connects, logs in with the job's account, and runs one
 //! short query. `core::placement::reach` decides what to probe and when, and what to publish.
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -22,10 +23,14 @@ use crate::core::job::record::JobRecord;
 use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
 use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
+use crate::mysql::credentials;
 
 /// Interval at which the job table is checked and due probes are started. A job with a reach constraint cannot start until its
 /// databases have been probed, so a shorter interval starts such jobs sooner.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval at which the secrets are listed. A new secret makes this peer eligible after at most this time.
+const SECRETS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum wait for a published fact to appear in this peer's own roster entry. It normally takes milliseconds.
 const SHOWN_MAX: Duration = Duration::from_secs(2);
@@ -64,6 +69,7 @@ impl Prober {
             reaching.reach.assume_reachable(address, now);
         }
         reaching.publish();
+        reaching.publish_secrets().await;
         reaching.await_published().await;
         reaching
     }
@@ -85,6 +91,8 @@ impl Prober {
         self.reach.cancel_probes();
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut listings = interval(SECRETS_INTERVAL);
+        listings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The running probes, at most `reach::CONCURRENT_PROBES_MAX`. Dropping the set aborts them when this task ends.
         let mut tries: JoinSet<(String, bool)> = JoinSet::new();
         loop {
@@ -94,6 +102,7 @@ impl Prober {
                 _ = polls.tick() => if self.table.has_changed().unwrap_or(false) {
                     self.read_job_table();
                 },
+                _ = listings.tick() => self.publish_secrets().await,
                 Some(ended) = tries.join_next() => {
                     let (address, is_open) = unwrap_join(ended);
                     self.reach.record_probe(&address, is_open, self.me.clock().now());
@@ -123,6 +132,11 @@ impl Prober {
             self.reach
                 .set_targets(self.asked.values().flat_map(|(_, databases)| databases.clone()));
         }
+    }
+
+    async fn publish_secrets(&self) {
+        let secrets = unwrap_join(spawn_blocking(credentials::inventory).await);
+        self.me.publish(&Fact::Secrets(secrets));
     }
 
     fn publish(&mut self) {

@@ -25,6 +25,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::member::{Member, name_of};
+use crate::core::placement::ranking::rank;
 use crate::core::placement::reach::ServerLogin;
 use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
@@ -117,7 +118,7 @@ pub(super) struct PeerResponse {
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
     let me = peer.me();
-    let mut roster = me.roster().borrow().to_vec();
+    let mut roster = roster_without_secrets(me);
     let reached_by = probe_peers(me, spec, &roster).await;
     record_reachability(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
     record_reachability(&mut roster, &address(spec.sink.endpoint()), &reached_by.target);
@@ -134,8 +135,8 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     let inspector = cluster::inspector(&placed.sink, &reached_by.target);
     round.inspect(Side::Target, inspector, source).await;
     let of_cluster = [
-        cluster::check_reachable(Task::Source, &address(&spec.source.endpoint), &reached_by.source),
-        cluster::check_reachable(Task::Sink, &address(spec.sink.endpoint()), &reached_by.target),
+        check_reachable(me, spec, Task::Source, &reached_by.source),
+        check_reachable(me, spec, Task::Sink, &reached_by.target),
         cluster::check_placement(Task::Source, &placed.source, &reached_by.source),
         cluster::check_placement(Task::Sink, &placed.sink, &reached_by.target),
     ];
@@ -150,6 +151,19 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     );
     checks.add(Side::Cluster, me.name(), cluster::check_clock_skew(&readings));
     checks
+}
+
+/// Returns the roster without the published secrets. A check tries each login itself, which also covers a secret that was set a
+/// moment ago.
+fn roster_without_secrets(me: &PeerContext) -> Vec<Member> {
+    let mut roster = me.roster().borrow().to_vec();
+    roster.iter_mut().for_each(|member| member.secrets = None);
+    roster
+}
+
+fn check_reachable(me: &PeerContext, spec: &JobSpec, task: Task, answers: &[ProbeResult]) -> Finding {
+    let ranking = rank(spec, task, &me.roster().borrow());
+    cluster::check_reachable(task, &address(spec.database(task)), &ranking, answers)
 }
 
 /// Returns the replica server ids with which the job reads, or would read, its source's binlog.
@@ -205,7 +219,7 @@ pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: 
 /// Returns the SHA-256 fingerprint of the certificate of a task's server, as seen by the peers that may run the task. Returns
 /// `None` if none of those peers receives a certificate.
 pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: Task) -> Option<String> {
-    let placed = JobRankings::new(spec, &me.roster().borrow(), None, None);
+    let placed = JobRankings::new(spec, &roster_without_secrets(me), None, None);
     let eligible = if task == Task::Source { placed.source } else { placed.sink }.eligible;
     let question = &CheckRequest::new(CheckPart::Certificate(task), spec);
     let mut answers = FuturesOrdered::from_iter(

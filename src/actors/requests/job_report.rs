@@ -68,7 +68,11 @@ impl JobReports {
             return self.local_report(job).await;
         }
         let view = self.me.view();
-        let address = view.facts.iter().find(|known| known.id == *peer && known.is_live())?.address;
+        let address = view
+            .facts
+            .iter()
+            .find(|known| known.id == *peer && known.is_neighbor())?
+            .destination();
         let question = Request::Status { job: job.clone() };
         match timeout(REPORT_TIMEOUT, self.me.endpoint().request(address, &question)).await {
             Ok(Ok(Response::Status { report })) => Some(report.into_inner()),

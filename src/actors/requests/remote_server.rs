@@ -67,7 +67,8 @@ impl<'a> RemoteServer<'a> {
     /// No peer can reach the server. If the peers failed in different ways, an error from the server itself is preferred over a
     /// connectivity error.
     pub(crate) async fn inspect(&mut self) -> Result<ServerReply, Fault> {
-        let mut verdicts = rank(self.spec, self.task, &self.peer.view().roster).verdicts;
+        let ranking = rank(self.spec, self.task, &self.peer.view().roster);
+        let mut verdicts = ranking.verdicts.clone();
         verdicts.retain(|verdict| !matches!(verdict.verdict, Outcome::Dead | Outcome::Excluded));
         let claim = self
             .peer
@@ -93,7 +94,7 @@ impl<'a> RemoteServer<'a> {
         let telling = faults
             .into_iter()
             .min_by_key(|fault| (is_transient(fault), fault.code == ErrorCode::NoPeerForDatabase));
-        Err(telling.unwrap_or_else(|| self.no_response("no live peer is allowed to connect to the database".to_owned())))
+        Err(telling.unwrap_or_else(|| self.no_response(ranking.unplaced_reason(self.task))))
     }
 
     /// Inspects the server through the peer `node`.

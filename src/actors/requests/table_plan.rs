@@ -12,7 +12,7 @@ use crate::core::check::table_plan::TablesPlan;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::name_of;
 use crate::core::placement::summary::JobRankings;
 use crate::mysql::stages::prerequisites;
@@ -27,7 +27,7 @@ pub(crate) async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPl
     let roster = me.roster().borrow().clone();
     let placed = JobRankings::new(spec, &roster, None, None);
     let Some((peer, _)) = placed.source.eligible.first() else {
-        return unknown(spec, "no peer may run the source");
+        return unknown(spec, &placed.source.unplaced_reason(Task::Source));
     };
     let name = name_of(&roster, peer);
     match timeout(PLAN_TIMEOUT, ask(me, peer, spec)).await {

@@ -12,7 +12,6 @@ use tracing::info;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
-use crate::actors::tasks::find_better_peer::find_better_peer;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_monitor};
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
@@ -116,7 +115,6 @@ impl LocalSink {
             endpoint: me.endpoint().clone(),
             leave_source: source_monitor(choose_source.clone(), live_out.clone(), me.roster()),
             choose_source,
-            find_better_peer: find_better_peer(live_out.clone(), me),
             events: events_in,
             status: status_in,
             window_bytes: me.window_bytes(),

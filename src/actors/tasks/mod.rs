@@ -1,6 +1,5 @@
 //! Starts, monitors and stops the tasks that run on this peer.
 
-pub(crate) mod find_better_peer;
 pub(crate) mod flow_guard;
 pub(crate) mod idle_lag;
 pub mod link_rates;

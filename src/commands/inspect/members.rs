@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use clap::Args;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -29,10 +30,21 @@ impl PeerCommand for Members {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<MembersView, CommandError> {
+        let roster = peer.view().roster;
+        let view = |member: &Member| {
+            let cut_off = roster
+                .iter()
+                .filter(|other| member.is_live() && other.is_live() && member.is_cut_off_from(other));
+            MemberView {
+                dials_out_only: member.state == MemberState::Alive && peer.me().endpoint().is_inbound_only(&member.id),
+                unreachable: cut_off.map(|other| other.name.clone()).collect(),
+                ..MemberView::from(member)
+            }
+        };
         Ok(MembersView {
             cluster: peer.me().cluster_name().to_owned(),
             as_seen_by: peer.name().to_owned(),
-            members: peer.view().roster.iter().map(MemberView::from).collect(),
+            members: roster.iter().map(view).collect(),
             revoked: peer.access().revocations.list().names(),
         })
     }
@@ -68,6 +80,12 @@ pub struct MemberView {
     pub peer_key: bool,
     /// Address for other peers (UDP).
     pub address: Option<String>,
+    /// Whether the answering peer cannot dial this peer, and uses a connection that this peer opened.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dials_out_only: bool,
+    /// Names of the live peers with which this peer has no working connection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
     /// Address of its TCP shell.
     pub admin: Option<String>,
     pub http: Option<String>,
@@ -89,6 +107,8 @@ impl From<&Member> for MemberView {
             cluster_key: member.attributes.get("cluster_key").cloned(),
             peer_key: member.has_peer_key(),
             address: non_empty(&member.peer_addr),
+            dials_out_only: false,
+            unreachable: Vec::new(),
             admin: non_empty(&member.admin_addr),
             http: non_empty(&member.http_addr),
             tasks: member.tasks,
@@ -151,6 +171,13 @@ impl ResponseText for MembersView {
             self.members.len(),
             self.as_seen_by
         );
+        for member in &self.members {
+            // Each pair is printed once.
+            let later = member.unreachable.iter().filter(|other| **other > member.name).join(", ");
+            if !later.is_empty() {
+                let _ = writeln!(text, "no direct link between {} and {later}", member.name);
+            }
+        }
         if !self.revoked.is_empty() {
             let names: Vec<&str> = self.revoked.iter().map(String::as_str).collect();
             let _ = writeln!(text, "revoked: {}", names.join(", "));
@@ -176,7 +203,7 @@ fn row(member: &MemberView) -> Vec<String> {
         or_unknown(member.version.as_deref()),
         tasks(member.tasks.source),
         tasks(member.tasks.sink),
-        or_unknown(member.address.as_deref()),
+        or_unknown(member.address.as_deref()) + if member.dials_out_only { " (dials out only)" } else { "" },
     ]
 }
 

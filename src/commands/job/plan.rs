@@ -583,6 +583,7 @@ mod tests {
             leaving: None,
             table_root: Some(root.into()),
             access_root: None,
+            is_unreachable: false,
             tasks: Vec::new(),
             is_self: name == "bj-1",
         };

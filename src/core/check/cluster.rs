@@ -46,7 +46,9 @@ pub fn inspector(ranking: &Ranking, answers: &[ProbeResult]) -> Option<NodeId> {
         .cloned()
 }
 
-pub fn check_reachable(task: Task, address: &str, answers: &[ProbeResult]) -> Finding {
+/// Checks that some peer can log in to a task's database. If the suitable peers do not respond, the errors of the other peers are
+/// not reported, because those peers are not meant to log in.
+pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[ProbeResult]) -> Finding {
     let (id, side) = match task {
         Task::Source => (ErrorCode::SourceReachability, "source"),
         Task::Sink => (ErrorCode::TargetReachability, "target"),
@@ -65,6 +67,16 @@ pub fn check_reachable(task: Task, address: &str, answers: &[ProbeResult]) -> Fi
                 .map(|fault| redactable!("{}: {}", Redactable::from(&one.name), fault))
         })
         .collect();
+    if names.is_empty() && !ranking.unresponsive.is_empty() {
+        let fix = format!("restore the link to the {side}'s site, or start a peer there");
+        return Finding::fail(
+            id,
+            object,
+            ranking.unplaced_reason(task),
+            "at least one peer, preferably two",
+            fix,
+        );
+    }
     if names.is_empty() {
         let found = if not_reaching.is_empty() {
             "no peer answered".into()
@@ -184,7 +196,7 @@ mod tests {
 
     #[test]
     fn unreachable_database_fails_check() {
-        let severity = |names| check_reachable(Task::Source, "db:3306", &answers(names)).severity;
+        let severity = |names| check_reachable(Task::Source, "db:3306", &Ranking::default(), &answers(names)).severity;
         assert_eq!(severity(&[("a", true), ("b", true)]), Severity::Ok);
         assert_eq!(
             severity(&[("a", true), ("b", false)]),
@@ -193,7 +205,13 @@ mod tests {
         );
         assert_eq!(severity(&[("a", false), ("b", false)]), Severity::Fail);
         assert_eq!(severity(&[]), Severity::Fail);
-        let found = check_reachable(Task::Sink, "db:3306", &answers(&[("a", false), ("b", false)])).found;
+        let found = check_reachable(
+            Task::Sink,
+            "db:3306",
+            &Ranking::default(),
+            &answers(&[("a", false), ("b", false)]),
+        )
+        .found;
         assert!(found.contains("a: refused") && found.contains("b: refused"), "{found}");
     }
 

@@ -2,6 +2,7 @@
 
 pub mod congestion;
 pub(crate) mod recent_rate;
+pub(crate) mod silence;
 pub(crate) mod token_bucket;
 pub(crate) mod wait_clock;
 pub mod window;

@@ -2,8 +2,8 @@
 //!
 //! A pure function of one roster, so peers with the same roster compute the same ranking. If rosters differ, the worst outcome is
 //! that a peer loses a race for the fence. Used by `actors::placement::placement_actor` for sinks, by the sink's owner for the
-//! source, and by `status` for the table of reasons. Recent failures are passed in as a list, so no clock is needed. Constraints
-//! exclude peers, preferences order them (affinity, then spread), and a rendezvous hash breaks ties.
+//! source, and by `status` for the table of reasons. Recent failures are passed in as a list, so no clock is needed. Constraints,
+//! missing secrets and cut links exclude peers, preferences order them (affinity, then spread), and a rendezvous hash breaks ties.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::glob::matches_glob;
 use crate::core::ids::NodeId;
-use crate::core::job::spec::{Constraint, JobSpec, Task};
+use crate::core::job::spec::{Constraint, JobSpec, Secret, Task, address};
 use crate::core::member::{Attributes, Member, MemberState};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
 use crate::core::placement::preference::Scorer;
@@ -35,9 +35,11 @@ pub enum Outcome {
     /// The peer is dead or has left the cluster.
     Dead,
     Draining,
-    /// The job's datacenters or a constraint exclude the peer.
+    /// The job's datacenters or a constraint exclude the peer, or it lacks the task's secret.
     Excluded,
     Full,
+    /// The peer has no working connection with the peer of the other task.
+    Unreachable,
 }
 
 impl Outcome {
@@ -68,6 +70,8 @@ pub struct Ranking {
     pub eligible: Vec<(NodeId, u64)>,
     /// The verdict for every peer, in roster order.
     pub verdicts: Vec<PeerVerdict>,
+    /// If no peer is eligible, the names of the peers that meet the task's requirements but do not respond.
+    pub unresponsive: Vec<String>,
 }
 
 impl Ranking {
@@ -77,11 +81,34 @@ impl Ranking {
         Some(u32::try_from(at).unwrap_or(u32::MAX))
     }
 
-    /// Explains why no peer is eligible, by listing each peer with its reason. Peers excluded by a rule come first.
+    /// Returns whether no peer is eligible, and a peer that meets the task's requirements cannot be reached.
+    pub fn is_cut_off(&self) -> bool {
+        let has_unreachable = self.verdicts.iter().any(|verdict| verdict.verdict == Outcome::Unreachable);
+        self.eligible.is_empty() && (has_unreachable || !self.unresponsive.is_empty())
+    }
+
+    /// Explains why no peer is eligible, by listing each peer with its reason. If a suitable peer cannot be reached, the peers
+    /// that could never run the task are left out, because they would suggest the wrong cause.
     pub fn unplaced_reason(&self, task: Task) -> String {
-        let words = [Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead];
+        if !self.unresponsive.is_empty() {
+            let names = self.unresponsive.iter().take(NAMED_MAX).join(" or ");
+            let down = if self.unresponsive.len() == 1 {
+                "that peer is"
+            } else {
+                "those peers are"
+            };
+            return format!(
+                "cannot reach {names} to run the {} task: the link is cut, or {down} down",
+                task.as_str()
+            );
+        }
+        let words: &[Outcome] = if self.is_cut_off() {
+            &[Outcome::Unreachable, Outcome::Full, Outcome::Draining]
+        } else {
+            &[Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead]
+        };
         let of_word = |word| self.verdicts.iter().filter(move |verdict| verdict.verdict == word);
-        let out = words.into_iter().flat_map(of_word);
+        let out = words.iter().copied().flat_map(of_word);
         let mut listed: Vec<String> = out
             .map(|verdict| format!("{} {} ({})", verdict.name, verdict.verdict.as_str(), verdict.rule))
             .collect();
@@ -116,7 +143,7 @@ pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
 
 /// Ranks the roster for a task, taking `context` into account.
 pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: RankContext<'_>) -> Ranking {
-    let rules = Rules::new(spec, task);
+    let rules = Rules::new(spec, task, roster);
     let scorer = Scorer::new(spec, task, roster, context.running);
     let facts: Vec<Attributes> = roster.iter().map(Member::attributes).collect();
     let mut judged: Vec<(Outcome, String)> = roster
@@ -124,7 +151,7 @@ pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: 
         .zip(&facts)
         .map(|(member, facts)| evaluate_peer(spec, &rules, member, facts, context))
         .collect();
-    if task == Task::Sink && !rules.both.is_empty() {
+    if task == Task::Sink && (!rules.both.is_empty() || roster.iter().any(|member| !member.unreachable.is_empty())) {
         exclude_unpairable(spec, &rules, roster, context, &mut judged);
     }
     let chosen = pinned_peer(spec, task, roster, &mut judged);
@@ -153,6 +180,14 @@ pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: 
     }
     order.sort();
     ranking.eligible = order.into_iter().map(|(_, Reverse((_, score)), id)| (id, score)).collect();
+    if ranking.eligible.is_empty() {
+        let dead = roster
+            .iter()
+            .zip(&facts)
+            .filter(|(member, _)| member.state == MemberState::Dead);
+        let suitable = dead.filter(|(member, facts)| exclusion(spec, &rules, member, facts, context).is_none());
+        ranking.unresponsive = suitable.map(|(member, _)| member.name.clone()).collect();
+    }
     ranking
 }
 
@@ -187,10 +222,49 @@ struct Rules {
     own: Vec<Result<Rule, String>>,
     /// The rules that relate both tasks. They apply to the pair, whichever level of the job file declares them.
     both: Vec<Rule>,
+    secret: Option<RequiredSecret>,
+}
+
+/// The secret with which a task logs in.
+struct RequiredSecret {
+    name: String,
+    /// The addresses of the task's servers to which some peer has bound the secret. They tell apart two sites that use the same
+    /// name. If there are none, as for a database group, the name alone counts, and the login reports a wrong binding.
+    addresses: Vec<String>,
+}
+
+impl RequiredSecret {
+    fn new(spec: &JobSpec, task: Task, roster: &[Member]) -> Option<Self> {
+        let database = spec.database(task);
+        let Secret::Named(name) = &database.password else {
+            return None;
+        };
+        let mut addresses: Vec<String> = match task {
+            Task::Source => spec.source.servers().iter().map(address).collect(),
+            Task::Sink => vec![address(database)],
+        };
+        let inventories = roster.iter().filter_map(|member| member.secrets.as_ref());
+        addresses.retain(|address| inventories.clone().any(|held| held.is_bound(name, address)));
+        Some(Self {
+            name: name.clone(),
+            addresses,
+        })
+    }
+
+    /// Returns why a peer cannot log in; `None` if it holds the secret, or its secrets are unknown.
+    fn violation(&self, member: &Member) -> Option<String> {
+        let Self { name, addresses } = self;
+        let held = member.secrets.as_ref()?;
+        if !held.contains(name) {
+            return Some(format!("missing secret {name}"));
+        }
+        let is_bound = addresses.is_empty() || addresses.iter().any(|address| held.is_bound(name, address));
+        (!is_bound).then(|| format!("missing secret {name} for {}", addresses.join(" or ")))
+    }
 }
 
 impl Rules {
-    fn new(spec: &JobSpec, task: Task) -> Self {
+    fn new(spec: &JobSpec, task: Task, roster: &[Member]) -> Self {
         let (own, others) = match task {
             Task::Source => (&spec.source.constraints, &spec.sink.constraints),
             Task::Sink => (&spec.sink.constraints, &spec.source.constraints),
@@ -205,6 +279,7 @@ impl Rules {
             return Self {
                 own: vec![Err(reason)],
                 both: Vec::new(),
+                secret: None,
             };
         }
         let own: Vec<_> = spec.constraints.iter().chain(own).map(compile_or_text).collect();
@@ -225,7 +300,8 @@ impl Rules {
             .filter_map(|constraint| compile(constraint).ok())
             .filter(Rule::is_pairwise);
         let own = own.into_iter().chain(of_other.map(Ok)).collect();
-        Self { own, both }
+        let secret = RequiredSecret::new(spec, task, roster);
+        Self { own, both, secret }
     }
 
     /// Returns the first rule that this pair of peers violates.
@@ -243,7 +319,7 @@ fn exclude_unpairable(
     context: RankContext<'_>,
     judged: &mut [(Outcome, String)],
 ) {
-    let of_source = Rules::new(spec, Task::Source);
+    let of_source = Rules::new(spec, Task::Source, roster);
     // Full and draining peers count as candidates: the source task itself may be what fills a peer, and a draining peer has not
     // left yet.
     let is_candidate = |member: &&Member| {
@@ -254,20 +330,37 @@ fn exclude_unpairable(
         let verdict = evaluate_peer(spec, &of_source, &member, &member.attributes(), RankContext::default()).0;
         !matches!(verdict, Outcome::Dead | Outcome::Excluded)
     };
-    let candidates: Vec<Attributes> = roster.iter().filter(is_candidate).map(Member::attributes).collect();
-    let has_source = |member: &Member| {
-        let own = member.attributes();
-        candidates.iter().any(|other| rules.violated_by_pair(&own, other).is_none())
-    };
-    let alone: Vec<usize> = (0..roster.len())
-        .filter(|at| may_run(judged[*at].0) && !has_source(&roster[*at]))
+    let sources: Vec<(&Member, Attributes)> = roster
+        .iter()
+        .filter(is_candidate)
+        .map(|one| (one, one.attributes()))
         .collect();
-    let is_any_better = (0..roster.len()).any(|at| may_run(judged[at].0) && !alone.contains(&at));
-    for at in alone {
-        let keeps = context.running == Some(&roster[at].id) && !is_any_better;
-        if !keeps {
+    let obstacle = |sink: &Member| {
+        let own = sink.attributes();
+        let allowed = sources
+            .iter()
+            .filter(|(_, other)| rules.violated_by_pair(&own, other).is_none());
+        let allowed: Vec<&Member> = allowed.map(|(source, _)| *source).collect();
+        if allowed.is_empty() {
             let text = rules.both.iter().map(Rule::text).join(", ");
-            judged[at] = (Outcome::Excluded, format!("{text}: no peer would remain for the source task"));
+            let rule = format!("{text}: no peer would remain for the source task");
+            return (!rules.both.is_empty()).then_some((Outcome::Excluded, rule));
+        }
+        allowed.iter().all(|source| sink.is_cut_off_from(source)).then(|| {
+            let names = allowed.iter().take(NAMED_MAX).map(|source| &source.name).join(" or ");
+            (
+                Outcome::Unreachable,
+                format!("no direct link to {names}, which can run the source task"),
+            )
+        })
+    };
+    let sinks = (0..roster.len()).filter(|at| may_run(judged[*at].0));
+    let obstacles: Vec<_> = sinks.map(|at| (at, obstacle(&roster[at]))).collect();
+    let is_any_better = obstacles.iter().any(|(_, obstacle)| obstacle.is_none());
+    for (at, obstacle) in obstacles {
+        let keeps = context.running == Some(&roster[at].id) && !is_any_better;
+        if let Some(verdict) = obstacle.filter(|_| !keeps) {
+            judged[at] = verdict;
         }
     }
 }
@@ -294,25 +387,12 @@ fn evaluate_peer(
     if member.is_draining {
         return (Outcome::Draining, "peer is draining".into());
     }
-    let is_in = spec.datacenters.is_empty() || spec.datacenters.iter().any(|glob| matches_glob(glob, &member.datacenter));
-    if !is_in {
-        let rule = format!(
-            "datacenter `{}` is not among {}",
-            member.datacenter,
-            spec.datacenters.join(", ")
-        );
+    if let Some(rule) = exclusion(spec, rules, member, attributes, context) {
         return (Outcome::Excluded, rule);
     }
-    if let Some(rule) = first_violation(&rules.own, attributes) {
-        return (Outcome::Excluded, rule);
-    }
-    if let Some(other) = context.other.filter(|_| !rules.both.is_empty())
-        && let Some(rule) = rules.violated_by_pair(attributes, &other.attributes())
-    {
-        return (
-            Outcome::Excluded,
-            format!("{}: the other task is on {}", rule.text(), other.name),
-        );
+    if let Some(sink) = context.other.filter(|sink| member.is_cut_off_from(sink)) {
+        let rule = format!("no direct link to {}, the peer of the sink task", sink.name);
+        return (Outcome::Unreachable, rule);
     }
     if member.tasks.total() >= member.capacity && context.running != Some(&member.id) {
         return (
@@ -328,6 +408,32 @@ fn evaluate_peer(
         return (Outcome::Avoided, "task failed here recently".into());
     }
     (Outcome::Eligible, String::new())
+}
+
+/// Returns the first of the task's requirements that a peer does not meet.
+fn exclusion(
+    spec: &JobSpec,
+    rules: &Rules,
+    member: &Member,
+    attributes: &Attributes,
+    context: RankContext<'_>,
+) -> Option<String> {
+    let is_in = spec.datacenters.is_empty() || spec.datacenters.iter().any(|glob| matches_glob(glob, &member.datacenter));
+    if !is_in {
+        let datacenters = spec.datacenters.join(", ");
+        return Some(format!("datacenter `{}` is not among {datacenters}", member.datacenter));
+    }
+    if let Some(rule) = first_violation(&rules.own, attributes) {
+        return Some(rule);
+    }
+    if let Some(other) = context.other.filter(|_| !rules.both.is_empty())
+        && let Some(rule) = rules.violated_by_pair(attributes, &other.attributes())
+    {
+        return Some(format!("{}: the other task is on {}", rule.text(), other.name));
+    }
+    // A running task has already logged in, so it is not interrupted while its secret is being replaced.
+    let secret = rules.secret.as_ref().filter(|_| context.running != Some(&member.id))?;
+    secret.violation(member)
 }
 
 fn first_violation(rules: &[Result<Rule, String>], attributes: &Attributes) -> Option<String> {

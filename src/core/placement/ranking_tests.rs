@@ -7,6 +7,7 @@ use crate::core::job::spec::{
 };
 use crate::core::member::TaskCounts;
 use crate::core::scope::selection::Selection;
+use crate::core::secret_inventory::SecretInventory;
 
 fn database() -> DatabaseSpec {
     DatabaseSpec {
@@ -379,5 +380,110 @@ fn tickets_match_splitmix64_vectors() {
             3_203_168_211_198_807_973,
             9_817_491_932_198_370_423
         ]
+    );
+}
+
+/// Returns a job without constraints, whose servers are `source:3306` and `target:3306`.
+fn spec_with_secrets(source: &str, target: &str) -> JobSpec {
+    let mut spec = spec("orders");
+    spec.source.constraints.clear();
+    spec.sink.constraints.clear();
+    spec.source.endpoint.host = "source".into();
+    spec.source.endpoint.password = Secret::Named(source.into());
+    spec.sink.endpoint_mut().host = "target".into();
+    spec.sink.endpoint_mut().password = Secret::Named(target.into());
+    spec
+}
+
+fn holder(name: &str, secret: &str, address: &str) -> Member {
+    let mut secrets = SecretInventory::default();
+    secrets.insert(secret, [address.to_owned()]);
+    Member {
+        secrets: Some(secrets),
+        ..member(name, "dc1")
+    }
+}
+
+fn eligible(ranking: &Ranking) -> Vec<&str> {
+    ranking.eligible.iter().map(|(id, _)| id.0.as_str()).sorted().collect()
+}
+
+#[test]
+fn peer_without_the_secret_is_excluded_unless_its_secrets_are_unknown() {
+    let spec = spec_with_secrets("src", "dst");
+    let roster = [
+        holder("a", "src", "source:3306"),
+        holder("b", "dst", "target:3306"),
+        member("c", "dc1"),
+    ];
+    let ranking = rank(&spec, Task::Source, &roster);
+    assert_eq!(eligible(&ranking), ["id-a", "id-c"]);
+    assert_eq!(rules(&ranking)[1], ("b", Outcome::Excluded, "missing secret src"));
+}
+
+#[test]
+fn secrets_of_the_same_name_are_told_apart_by_their_address() {
+    let spec = spec_with_secrets("db", "db");
+    let roster = [holder("a", "db", "source:3306"), holder("b", "db", "target:3306")];
+    assert_eq!(eligible(&rank(&spec, Task::Source, &roster)), ["id-a"]);
+    assert_eq!(eligible(&rank(&spec, Task::Sink, &roster)), ["id-b"]);
+    let misspelled = [holder("a", "db", "sauce:3306")];
+    assert_eq!(
+        eligible(&rank(&spec, Task::Source, &misspelled)),
+        ["id-a"],
+        "the login reports the binding"
+    );
+}
+
+#[test]
+fn unresponsive_holder_of_the_secret_is_reported_as_a_cut_link() {
+    let spec = spec_with_secrets("src", "dst");
+    let mut roster = [holder("a", "src", "source:3306"), holder("b", "dst", "target:3306")];
+    let reason = |roster: &[Member]| rank(&spec, Task::Source, roster).unplaced_reason(Task::Source);
+    roster[0].state = MemberState::Dead;
+    assert_eq!(
+        reason(&roster),
+        "cannot reach a to run the source task: the link is cut, or that peer is down"
+    );
+    roster[0].state = MemberState::Left;
+    assert!(
+        reason(&roster).contains("b excluded (missing secret src)"),
+        "{}",
+        reason(&roster)
+    );
+}
+
+#[test]
+fn pair_without_a_direct_link_is_avoided() {
+    let spec = spec("orders");
+    let mut roster = [
+        member("sh-1", "shanghai"),
+        member("bj-1", "beijing"),
+        member("bj-2", "beijing"),
+    ];
+    let owner = roster[1].id.clone();
+    let running = RankContext {
+        running: Some(&owner),
+        ..RankContext::default()
+    };
+    // The report of either side is enough.
+    roster[0].unreachable.insert(owner.clone());
+    assert_eq!(eligible(&rank_with(&spec, Task::Sink, &roster, running)), ["id-bj-2"]);
+
+    roster[2].unreachable.insert(NodeId("id-sh-1".into()));
+    assert_eq!(
+        eligible(&rank_with(&spec, Task::Sink, &roster, running)),
+        ["id-bj-1"],
+        "moving would gain nothing"
+    );
+    let reason = rank(&spec, Task::Sink, &roster).unplaced_reason(Task::Sink);
+    assert!(reason.contains("bj-1 unreachable (no direct link to sh-1"), "{reason}");
+    let with_sink = RankContext {
+        other: Some(&roster[1]),
+        ..RankContext::default()
+    };
+    assert_eq!(
+        rank_with(&spec, Task::Source, &roster, with_sink).unplaced_reason(Task::Source),
+        "no peer is eligible to run the source task: sh-1 unreachable (no direct link to bj-1, the peer of the sink task)"
     );
 }

@@ -15,7 +15,7 @@ use crate::core::placement::ranking::{Outcome, RankContext, Ranking, rank_with};
 pub struct VerdictTotals {
     /// Number of eligible peers, including those that are temporarily avoided.
     pub eligible: u64,
-    /// Number of peers that the job's datacenters or a constraint exclude.
+    /// Number of peers that the job's datacenters, a constraint, a missing secret or a cut link exclude.
     pub excluded: u64,
     pub dead: u64,
     pub draining: u64,
@@ -28,7 +28,7 @@ impl VerdictTotals {
         for verdict in &ranking.verdicts {
             let count = match verdict.verdict {
                 Outcome::Eligible | Outcome::Avoided => &mut totals.eligible,
-                Outcome::Excluded => &mut totals.excluded,
+                Outcome::Excluded | Outcome::Unreachable => &mut totals.excluded,
                 Outcome::Dead => &mut totals.dead,
                 Outcome::Draining => &mut totals.draining,
                 Outcome::Full => &mut totals.full,

@@ -11,7 +11,6 @@ pub(crate) mod prerequisites;
 pub mod receiver;
 pub(crate) mod series;
 pub(crate) mod source_choice;
-pub(crate) mod source_reachability;
 pub(crate) mod subscription;
 pub mod task;
 pub(crate) mod verify_feed;

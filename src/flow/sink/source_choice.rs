@@ -154,6 +154,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::transport::error::TransportError;
 
     /// Chooses the first of `names` that is not to be avoided.
     fn first_of(names: &'static [&'static str]) -> ChooseSource {
@@ -179,7 +180,10 @@ mod tests {
 
     /// Returns an error that can be fixed only by using another peer.
     fn peer_specific_error() -> FlowError {
-        FlowError::Relocated { peer: "b".into() }
+        TransportError::KeyMismatch {
+            addr: SocketAddr::from(([127, 0, 0, 1], 1)),
+        }
+        .into()
     }
 
     fn name(peer: Result<SourcePeer, String>) -> Option<String> {

@@ -138,7 +138,7 @@ async fn open<S: Sink>(
         progress: Json::new(progress),
         window_bytes,
     };
-    let mut stream = args.endpoint.open(peer.addr, StreamKind::Subscribe).await?;
+    let mut stream = args.endpoint.open(peer.destination(), StreamKind::Subscribe).await?;
     stream.send(&subscribe).await?;
     Ok(stream)
 }

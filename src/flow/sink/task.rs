@@ -33,13 +33,13 @@ use crate::flow::patterns::compile_patterns;
 use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::series::task_label;
 use crate::flow::sink::source_choice::SourceChoice;
-use crate::flow::sink::source_reachability::SourceReachability;
 use crate::flow::sink::subscription::{self, SubscriptionEnd};
 use crate::flow::sink::verify_feed::VerifyFeed;
 use crate::flow::sink::window_budget::WindowBudget;
 use crate::flow::sink::{OwnershipStore, Sink, prerequisites};
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
+use crate::transport::links::Destination;
 
 /// Maximum time that stopping the flow may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,16 +63,18 @@ pub struct SourcePeer {
     pub addr: SocketAddr,
 }
 
+impl SourcePeer {
+    pub(crate) fn destination(&self) -> Destination {
+        Destination::peer(self.id.clone(), self.addr)
+    }
+}
+
 /// Chooses the peer for the source task, given the peers to avoid. The error explains why no peer is eligible.
 pub type ChooseSource = Arc<dyn Fn(&[NodeId]) -> Result<SourcePeer, String> + Send + Sync>;
 
 /// Completes when the source task should move from the given peer to another eligible peer, even though the given peer still
 /// works.
 pub type SourceMonitor = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Sync>;
-
-/// Polls the other peers for one that is eligible to run the sink and can reach both the target and a source. Returns that peer's
-/// name within a few seconds.
-pub type FindBetterPeer = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// Events that are reported immediately to the actor that runs the flow.
 #[derive(Debug)]
@@ -121,8 +123,6 @@ pub struct SinkArgs {
     pub choose_source: ChooseSource,
     /// Decides when to move the source task away from a working peer.
     pub leave_source: SourceMonitor,
-    /// Finds another peer for the sink when this peer cannot reach a source.
-    pub find_better_peer: FindBetterPeer,
     pub events: mpsc::Sender<SinkEvent>,
     pub status: watch::Sender<SinkStatus>,
     /// Initial limit on bytes of batches in flight; capped at a quarter of `memory_bytes`.
@@ -348,14 +348,11 @@ async fn follow_sources<S: Sink>(
     stop: &CancellationToken,
 ) -> Result<(), FlowError> {
     let mut choice = SourceChoice::default();
-    let mut reachability = SourceReachability::default();
     while !stop.is_cancelled() {
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,
             Err(reason) => {
                 meter.set_stalled(None, reason.into(), None);
-                reachability.no_eligible_peer();
-                reachability.relocate(&args.find_better_peer).await?;
                 idle_for(sink, meter, CHOICE_DELAY, stop).await?;
                 continue;
             }
@@ -387,17 +384,14 @@ async fn follow_sources<S: Sink>(
             SubscriptionEnd::Stopped if stop.is_cancelled() => return Ok(()),
             SubscriptionEnd::Stopped => {
                 info!(job = %args.job, peer = %peer.name, "the source task is moving off this peer, choosing another peer");
-                reachability.reached();
                 continue;
             }
             SubscriptionEnd::SchemaChanged => {
                 info!(job = %args.job, peer = %peer.name, "schema changed, resubscribing");
-                reachability.reached();
                 continue;
             }
             SubscriptionEnd::FullImagesNeeded(error) => {
                 info!(job = %args.job, peer = %peer.name, %error, "resubscribing to get full row images");
-                reachability.reached();
                 continue;
             }
             SubscriptionEnd::SourceFailed(error) => error.classify(!sink.progress().is_fresh()),
@@ -411,9 +405,7 @@ async fn follow_sources<S: Sink>(
             .map(|error| format!("the source on {} failed: {error}", peer.name));
         meter.set_stalled(Some(peer.id.clone()), reason, Some(error.code()));
         choice.failed(&peer, &error, sink.progress().seq != before);
-        reachability.failed(&error);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;
-        reachability.relocate(&args.find_better_peer).await?;
     }
     Ok(())
 }

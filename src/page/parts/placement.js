@@ -4,7 +4,7 @@ import { html } from '../vendor/lit-html.js';
 import { groupBy } from '../group-by.js';
 import { say } from '../words.js';
 
-const VERDICTS = ['running', 'chosen', 'eligible', 'avoided', 'draining', 'full', 'dead', 'excluded'];
+const VERDICTS = ['running', 'chosen', 'eligible', 'avoided', 'draining', 'full', 'unreachable', 'dead', 'excluded'];
 
 /** Takes a status or a plan. */
 export function placement({ placement, placement_summary = [] }) {

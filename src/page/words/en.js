@@ -146,6 +146,7 @@ export default {
   'verdict.avoided': 'failed here recently',
   'verdict.draining': 'draining',
   'verdict.full': 'at capacity',
+  'verdict.unreachable': 'no direct link to the peer of the other task',
   'verdict.dead': 'not answering',
   'verdict.excluded': 'excluded by {rule}',
 

@@ -145,6 +145,7 @@ export default {
   'verdict.avoided': '近期运行失败',
   'verdict.draining': '正在迁出',
   'verdict.full': '没有余量',
+  'verdict.unreachable': '无法直连另一任务所在的节点',
   'verdict.dead': '失联',
   'verdict.excluded': '不符合 {rule}',
 
