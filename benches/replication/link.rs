@@ -45,7 +45,7 @@ impl Flow {
         };
         let ((source, mut incoming), (sink, sink_incoming)) = (bind("source"), bind("sink"));
         let relay = bottleneck.connect(sink.local_addr(), source.local_addr());
-        let (stream, accepted) = tokio::join!(sink.open(relay.front, StreamKind::Control), incoming.recv());
+        let (stream, accepted) = tokio::join!(sink.open(relay.front, StreamKind::Subscribe), incoming.recv());
         let (mut receiving, mut sending) = (stream.expect("a stream"), accepted.expect("a stream").stream);
         let (mut tasks, bytes) = (JoinSet::new(), Arc::new(AtomicU64::new(0)));
         tasks.spawn(async move {

@@ -27,7 +27,7 @@ const KNOWN_MAX: usize = 1024;
 const _: () = assert!(UNPROVEN_MAX < STRANGERS_MAX && STRANGERS_OF_MACHINE_MAX < UNPROVEN_MAX);
 
 #[derive(Debug)]
-pub enum Admission {
+pub(super) enum Admission {
     /// Start the handshake, and keep the `Handshake` until it ends.
     Begin(Handshake),
     /// Send a QUIC Retry to validate the address first.
@@ -38,7 +38,7 @@ pub enum Admission {
 
 /// The incoming handshakes in progress. Clones share the counts.
 #[derive(Clone, Debug, Default)]
-pub struct Handshakes {
+pub(super) struct Handshakes {
     shared: Arc<Mutex<Counts>>,
 }
 
@@ -53,7 +53,7 @@ struct Counts {
 
 /// A handshake in progress. Dropping it frees its slot.
 #[derive(Debug)]
-pub struct Handshake {
+pub(super) struct Handshake {
     shared: Arc<Mutex<Counts>>,
     addr: SocketAddr,
     is_member: bool,
@@ -62,7 +62,7 @@ pub struct Handshake {
 
 impl Handshakes {
     /// Decides how to handle an initial packet from `addr`. `is_proven` means that the sender has answered a Retry.
-    pub fn admit(&self, addr: SocketAddr, is_proven: bool) -> Admission {
+    pub(super) fn admit(&self, addr: SocketAddr, is_proven: bool) -> Admission {
         let mut counts = lock(&self.shared);
         if !is_proven && counts.strangers + counts.members >= UNPROVEN_MAX {
             return Admission::Prove;
@@ -94,7 +94,7 @@ impl Handshakes {
     }
 
     /// Records that this peer connected to the address, and that the other end presented the cluster key.
-    pub fn reached(&self, addr: SocketAddr) {
+    pub(super) fn reached(&self, addr: SocketAddr) {
         lock(&self.shared).remember(addr);
     }
 }
@@ -110,7 +110,7 @@ impl Counts {
 
 impl Handshake {
     /// Records that the other side presented the cluster key.
-    pub fn succeeded(self) {
+    pub(super) fn succeeded(self) {
         lock(&self.shared).remember(self.addr);
     }
 }

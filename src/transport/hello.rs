@@ -64,7 +64,13 @@ async fn greet_on(
     let opened = connection.open_bi().await;
     let halves = opened.map_err(|error| TransportError::from_connection(addr, &error))?;
     let mut stream = Stream::new(halves, connection, local.send_window_max, peer);
-    stream.set_priority(priority(kind));
+    // Rows flow only toward the side that opened a subscription. That side sends credit, which must not wait behind other jobs' rows.
+    let sent_as = if kind == StreamKind::Subscribe {
+        StreamKind::Control
+    } else {
+        kind
+    };
+    stream.set_priority(priority(sent_as));
     let LocalIdentity {
         node_id,
         cluster_name,

@@ -15,6 +15,9 @@ const SEND_WINDOW_MIN: u64 = 512 * 1024;
 /// connection.
 const CHANGE_MIN_PART: u64 = 8;
 
+/// Bytes by which gossip and requests may exceed the maximum send window. It holds several gossip packets.
+const RESERVE_BYTES: u64 = 256 * 1024;
+
 /// A connection's send window, with the size that was last set.
 #[derive(Debug)]
 pub(super) struct SendWindow {
@@ -45,6 +48,15 @@ impl SendWindow {
     }
 
     /// Adjusts the send window to the current congestion window.
+    /// Calls `write` with a window that rows cannot have filled. QUIC's priorities order only the data that is already buffered,
+    /// so a small write could otherwise lose the race for free space indefinitely.
+    pub(crate) fn with_reserve<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.connection.set_send_window(self.bytes_max + RESERVE_BYTES);
+        let written = write();
+        self.connection.set_send_window(self.bytes);
+        written
+    }
+
     pub(crate) fn adjust(&mut self) {
         let control = LinkControl::of(&self.connection);
         // Set every time, because quinn creates a new controller when the other side's address changes.

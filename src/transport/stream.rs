@@ -4,7 +4,9 @@
 //! so `recv` can be used in a `select!`. A cancelled send stays queued and goes out with the next send. QUIC provides
 //! back-pressure: a receiver that does not read blocks the sender. This module neither interprets nor paces frames.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +25,9 @@ use crate::wire::message::Message;
 /// How long `finish` waits for the other side to receive everything. It equals the timeout for opening a stream.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Frames up to this size, such as hellos and the heartbeats of an idle job, do not wait behind the rows of other streams.
+const SMALL_FRAME_BYTES: usize = 1024;
+
 #[derive(Debug)]
 pub struct Stream {
     sender: FrameSender,
@@ -36,6 +41,8 @@ pub struct FrameSender {
     /// Unsent header and body bytes of the current frame. There is never more than one pending frame.
     pending: [Bytes; 2],
     window: SendWindow,
+    /// Whether the stream has a higher priority than rows.
+    is_urgent: bool,
     addr: SocketAddr,
     /// Keeps the connection registered with the revocation filter, so that a revocation can close it.
     _admitted: Arc<Connection>,
@@ -80,6 +87,7 @@ impl Stream {
             stream: send,
             pending: [Bytes::new(), Bytes::new()],
             window: SendWindow::new(Connection::clone(&connection), send_window_max),
+            is_urgent: false,
             addr,
             _admitted: Arc::clone(&connection),
         };
@@ -122,7 +130,8 @@ impl Stream {
     }
 
     /// Sets the stream's priority within its connection. Data of higher priority is sent first.
-    pub(super) fn set_priority(&self, priority: i32) {
+    pub(super) fn set_priority(&mut self, priority: i32) {
+        self.sender.is_urgent = priority > 0;
         // This fails only if the stream is already closed, in which case the priority is irrelevant.
         let _ = self.sender.stream.set_priority(priority);
     }
@@ -198,10 +207,14 @@ impl FrameSender {
         while let Some(at) = self.pending.iter().position(|bytes| !bytes.is_empty()) {
             self.window.adjust();
             // `write_chunks` removes the written bytes from the front of the slices, even after a partial write.
-            self.stream
-                .write_chunks(&mut self.pending[at..])
-                .await
-                .map_err(|error| write_error(addr, error))?;
+            let is_urgent = self.is_urgent || self.pending[1].len() <= SMALL_FRAME_BYTES;
+            let mut write = pin!(self.stream.write_chunks(&mut self.pending[at..]));
+            let written = if is_urgent {
+                poll_fn(|context| self.window.with_reserve(|| write.as_mut().poll(context))).await
+            } else {
+                write.await
+            };
+            written.map_err(|error| write_error(addr, error))?;
         }
         Ok(())
     }

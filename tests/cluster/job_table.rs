@@ -218,12 +218,12 @@ async fn invalid_record_does_not_block_the_others() {
     let to = network.start("b", &dir.path().join("b"), &[], Some(b.clone())).await;
     let long = a.submit("long", &"x".repeat(RECORD_BYTES_MAX));
     let records = [b"not a record".to_vec(), long, a.submit("good", "")];
-    let failed = push(&from.endpoint, &[to.address()], &records).await;
+    let failed = push(&from.endpoint, &[to.address().into()], &records).await;
     assert!(failed.is_empty(), "{failed:?}");
     assert_eq!(b.len(), 1, "the good one arrived, the long one was not sent");
     assert_eq!(b.refused.lock().unwrap().len(), 1);
 
-    let synced = compare(&to.endpoint, from.address(), b.as_ref()).await.unwrap();
+    let synced = compare(&to.endpoint, from.address().into(), b.as_ref()).await.unwrap();
     assert_eq!(
         (synced.received, synced.sent),
         (0, 0),
@@ -247,7 +247,7 @@ async fn new_peer_syncs_twenty_thousand_job_names() {
     let veteran = network.start("old", &dir.path().join("old"), &[], Some(old.clone())).await;
     let newcomer = network.start("new", &dir.path().join("new"), &[], Some(new.clone())).await;
     let began = Instant::now();
-    let asked = compare(&newcomer.endpoint, veteran.address(), new.as_ref()).await;
+    let asked = compare(&newcomer.endpoint, veteran.address().into(), new.as_ref()).await;
     println!("a new peer asked for {NAMES} names: {asked:?} after {:?}", began.elapsed());
     assert_eq!(asked.unwrap().received, NAMES);
     assert_eq!(new.root_hash(), old.root_hash());
@@ -256,7 +256,7 @@ async fn new_peer_syncs_twenty_thousand_job_names() {
     let late = network
         .start("late", &dir.path().join("late"), &[], Some(third.clone()))
         .await;
-    let told = compare(&veteran.endpoint, late.address(), old.as_ref()).await.unwrap();
+    let told = compare(&veteran.endpoint, late.address().into(), old.as_ref()).await.unwrap();
     assert_eq!(
         (told.sent, third.len()),
         (NAMES, NAMES),

@@ -15,7 +15,6 @@ use peer::core::row::change::{Change, Key};
 use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::position::Position;
 use peer::core::table::schema::SchemaId;
-use peer::flow::error::FlowError;
 use peer::flow::sink::task::{self as sink_task, SinkArgs, SinkEvent};
 use peer::mysql::sink::target::Target;
 use peer::wire::json::Json;

@@ -68,7 +68,12 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
     let (cluster, text) = two_sites("forged");
     let (job, victim) = (
         JobName(cluster.job.name.clone()),
-        cluster.peers.peer("sh").run_field("peer").parse().unwrap(),
+        cluster
+            .peers
+            .peer("sh")
+            .run_field("peer")
+            .parse::<std::net::SocketAddr>()
+            .unwrap(),
     );
     let key = ClusterKey::load(cluster.peers.peer_key("intruder").as_ref()).unwrap();
     let users = TableSchema::new(

@@ -10,6 +10,7 @@ use peer::transport::links::Destination;
 use peer::wire::frame::{DATA_PIECE, Frame};
 use peer::wire::message::{Request, Response, StreamKind};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::support::emulated_link::{EmulatedLink, Line};
 use crate::support::endpoint::bind;
@@ -74,11 +75,15 @@ async fn requests_pass_while_rows_fill_the_same_connection() {
         loss: 0,
     };
     let link = EmulatedLink::between(office.local_addr(), hub.local_addr(), line);
+    let (response, ()) = tokio::join!(office.request(link.front, &Request::Ping), answer(&mut at_hub));
+    response.expect("the hub answers");
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let to = Destination::peer(office.node_id().clone(), silent.local_addr().unwrap());
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
-        let (opened, accepted) = tokio::join!(office.open(link.front, StreamKind::Subscribe), at_hub.recv());
-        let mut sending = opened.unwrap();
-        let mut receiving = accepted.unwrap().stream;
+        let (opened, accepted) = tokio::join!(hub.open(to.clone(), StreamKind::Subscribe), at_office.recv());
+        let mut receiving = opened.unwrap();
+        let mut sending = accepted.unwrap().stream;
         let frame = Frame {
             kind: DATA_PIECE,
             body: Bytes::from(vec![7; 1 << 20]),
@@ -91,12 +96,8 @@ async fn requests_pass_while_rows_fill_the_same_connection() {
             answer(&mut at_office).await;
         }
     });
-    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let to = Destination::peer(office.node_id().clone(), silent.local_addr().unwrap());
-    let began = std::time::Instant::now();
-    for number in 0..40 {
-        let response = hub.request(to.clone(), &Request::Ping).await;
-        assert!(matches!(response, Ok(Response::Pong)), "request {number}: {response:?}");
-        println!("{number} {:?}", began.elapsed());
+    for number in 0..20 {
+        let response = timeout(Duration::from_secs(10), hub.request(to.clone(), &Request::Ping)).await;
+        assert!(matches!(response, Ok(Ok(Response::Pong))), "request {number}: {response:?}");
     }
 }

@@ -393,6 +393,8 @@ fn members() -> MembersView {
         cluster_key: None,
         peer_key: false,
         address: Some("203.0.113.7:7420".to_owned()),
+        dials_out_only: false,
+        unreachable: Vec::new(),
         admin: None,
         http: None,
         tasks: TaskCounts { source: 1, sink: 0 },
