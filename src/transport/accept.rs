@@ -22,7 +22,7 @@ use crate::transport::endpoint::IncomingStream;
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
-use crate::transport::links::{Links, Origin};
+use crate::transport::links::{LinkOrigin, Links};
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
 use crate::wire::message::{Hello, HelloResponse};
@@ -70,7 +70,7 @@ impl AcceptorHandle {
         let admitted = context.local.revocations.admit(connection.clone())?;
         context.handshakes.reached(addr);
         let stop = context.stop.child_token();
-        let origin = Origin::Dialed {
+        let origin = LinkOrigin::Dialed {
             addr,
             _accepting: stop.clone().drop_guard(),
         };
@@ -174,7 +174,8 @@ impl AcceptContext {
             Err(_) => return,
         };
         handshake.succeeded();
-        self.links.add(peer.clone(), Connection::clone(&connection), Origin::Accepted);
+        self.links
+            .add(peer.clone(), Connection::clone(&connection), LinkOrigin::Accepted);
         Arc::clone(&self).accept_streams(Arc::clone(&connection), peer).await;
         // If either side rejects the other's certificate, the failure is visible only in the connection's close reason.
         let ended = connection

@@ -23,6 +23,7 @@ impl ControllerFactory for LinkControls {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         Box::new(LinkControl {
             algorithm: Arc::new(Mutex::new(self.0)),
+            write_lock: Arc::default(),
             adaptive: AdaptiveWindow::new(now, mtu),
             cubic: Cubic::new(Arc::new(CubicConfig::default()), now, mtu),
             capped: RateCap::new(now),
@@ -36,6 +37,8 @@ pub(super) struct LinkControl {
     /// The chosen algorithm. It is shared between clones, because quinn gives access only to a clone of a connection's
     /// controller.
     algorithm: Arc<Mutex<Congestion>>,
+    /// The lock of `send_window`. It is kept here because quinn stores no other value for a connection.
+    write_lock: Arc<Mutex<()>>,
     adaptive: AdaptiveWindow,
     cubic: Cubic,
     capped: RateCap,
@@ -50,6 +53,10 @@ impl LinkControl {
 
     pub(crate) fn choose(&self, algorithm: Congestion) {
         *self.algorithm.lock().unwrap_or_else(PoisonError::into_inner) = algorithm;
+    }
+
+    pub(crate) fn write_lock(&self) -> Arc<Mutex<()>> {
+        Arc::clone(&self.write_lock)
     }
 
     fn algorithm(&self) -> Congestion {

@@ -47,7 +47,7 @@ impl fmt::Display for Destination {
 
 /// Which side dialed a connection.
 #[derive(Debug)]
-pub(super) enum Origin {
+pub(super) enum LinkOrigin {
     Accepted,
     Dialed {
         addr: SocketAddr,
@@ -71,19 +71,19 @@ struct State {
 struct Link {
     peer: NodeId,
     connection: Connection,
-    origin: Origin,
+    origin: LinkOrigin,
     /// The number of acknowledgements and keep-alives received at the last call of `Links::take_heard`.
     frames_seen: u64,
 }
 
 impl Link {
     fn is_dialed_at(&self, wanted: SocketAddr) -> bool {
-        matches!(self.origin, Origin::Dialed { addr, .. } if addr == wanted)
+        matches!(self.origin, LinkOrigin::Dialed { addr, .. } if addr == wanted)
     }
 }
 
 impl Links {
-    pub(super) fn add(&self, peer: NodeId, connection: Connection, origin: Origin) {
+    pub(super) fn add(&self, peer: NodeId, connection: Connection, origin: LinkOrigin) {
         self.state().open.push(Link {
             peer,
             connection,
@@ -120,8 +120,9 @@ impl Links {
     /// Makes the next stream dial again. Existing streams keep the connection, because it may only be slow. An accepted connection
     /// is kept, because only the other side can replace it.
     pub(super) fn retire(&self, connection: &Connection) {
-        let is_retired =
-            |link: &Link| matches!(link.origin, Origin::Dialed { .. }) && link.connection.stable_id() == connection.stable_id();
+        let is_retired = |link: &Link| {
+            matches!(link.origin, LinkOrigin::Dialed { .. }) && link.connection.stable_id() == connection.stable_id()
+        };
         self.state().open.retain(|link| !is_retired(link));
     }
 
@@ -142,7 +143,7 @@ impl Links {
     pub(super) fn is_inbound_only(&self, peer: &NodeId) -> bool {
         let state = self.state();
         let mut links = state.open.iter().filter(|link| link.peer == *peer).peekable();
-        links.peek().is_some() && links.all(|link| matches!(link.origin, Origin::Accepted))
+        links.peek().is_some() && links.all(|link| matches!(link.origin, LinkOrigin::Accepted))
     }
 
     /// Locks the state, and removes the connections that have closed.

@@ -2,6 +2,8 @@
 //!
 //! The sending half of every stream consults it before each write. All streams of a connection compute the same values.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use quinn::Connection;
 use quinn::congestion::Controller;
 
@@ -22,6 +24,8 @@ const RESERVE_BYTES: u64 = 256 * 1024;
 #[derive(Debug)]
 pub(super) struct SendWindow {
     connection: Connection,
+    /// Shared by all streams of the connection, so that no other stream writes into the reserve.
+    write_lock: Arc<Mutex<()>>,
     bytes: u64,
     bytes_max: u64,
     /// The congestion control algorithm configured for this stream's link; `None` if the connection keeps its initial algorithm.
@@ -31,6 +35,7 @@ pub(super) struct SendWindow {
 impl SendWindow {
     pub(crate) fn new(connection: Connection, bytes_max: u64) -> Self {
         Self {
+            write_lock: LinkControl::of(&connection).write_lock(),
             connection,
             bytes: 0,
             bytes_max,
@@ -48,16 +53,22 @@ impl SendWindow {
     }
 
     /// Adjusts the send window to the current congestion window.
-    /// Calls `write` with a window that rows cannot have filled. QUIC's priorities order only the data that is already buffered,
-    /// so a small write could otherwise lose the race for free space indefinitely.
-    pub(crate) fn with_reserve<T>(&self, write: impl FnOnce() -> T) -> T {
+    /// Adjusts the window, and calls `write`, which must not block. An urgent write gets a window that rows cannot have filled.
+    /// QUIC's priorities order only the data that is already buffered, so it could otherwise lose the race for space indefinitely.
+    pub(crate) fn write<T>(&mut self, is_urgent: bool, write: impl FnOnce() -> T) -> T {
+        let lock = Arc::clone(&self.write_lock);
+        let _writing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        self.adjust();
+        if !is_urgent {
+            return write();
+        }
         self.connection.set_send_window(self.bytes_max + RESERVE_BYTES);
         let written = write();
         self.connection.set_send_window(self.bytes);
         written
     }
 
-    pub(crate) fn adjust(&mut self) {
+    fn adjust(&mut self) {
         let control = LinkControl::of(&self.connection);
         // Set every time, because quinn creates a new controller when the other side's address changes.
         if let Some(congestion) = self.congestion {

@@ -205,15 +205,10 @@ impl FrameSender {
     async fn flush(&mut self) -> Result<(), TransportError> {
         let addr = self.addr;
         while let Some(at) = self.pending.iter().position(|bytes| !bytes.is_empty()) {
-            self.window.adjust();
-            // `write_chunks` removes the written bytes from the front of the slices, even after a partial write.
             let is_urgent = self.is_urgent || self.pending[1].len() <= SMALL_FRAME_BYTES;
+            // `write_chunks` removes the written bytes from the front of the slices, even after a partial write.
             let mut write = pin!(self.stream.write_chunks(&mut self.pending[at..]));
-            let written = if is_urgent {
-                poll_fn(|context| self.window.with_reserve(|| write.as_mut().poll(context))).await
-            } else {
-                write.await
-            };
+            let written = poll_fn(|context| self.window.write(is_urgent, || write.as_mut().poll(context))).await;
             written.map_err(|error| write_error(addr, error))?;
         }
         Ok(())
