@@ -15,9 +15,10 @@ use crate::actors::ports::Clock;
 use crate::actors::tasks::link_rates::LinkRates;
 use crate::config::cluster::Config;
 use crate::core::health::observed_lags::ObservedLags;
-use crate::core::ids::{ClusterId, Generation, JobId, JobName, NodeId};
+use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId};
 use crate::core::job::spec::Task;
 use crate::core::member::{MemberState, Roster};
+use crate::core::ownership::fence::AcquireRequest;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::flow::sink::verify_feed::VerifyFeeds;
 use crate::flow::sink::window_budget::WindowBudget;
@@ -101,6 +102,20 @@ impl PeerContext {
 
     pub fn cluster_name(&self) -> &str {
         &self.cluster_name
+    }
+
+    /// Returns this peer's request for a change to a job's fence that does not make it the owner.
+    pub(crate) fn acquire_request(&self, job: JobId, instance: JobInstanceId) -> AcquireRequest {
+        AcquireRequest {
+            job,
+            cluster_id: self.cluster_id().clone(),
+            instance,
+            owner: self.node().clone(),
+            owner_name: self.name().to_owned(),
+            generation: self.generation(),
+            epoch_seen: Epoch(0),
+            protection: Duration::ZERO,
+        }
     }
 
     /// Returns the digest of the cluster's CA.

@@ -132,7 +132,7 @@ impl OwnershipStore for TargetOwnership<'_> {
         of_kind!(self.adopt(request))
     }
 
-    async fn purge(&self, job: &JobId) -> Result<bool, Fault> {
-        of_kind!(self.purge(job))
+    async fn purge(&self, request: &AcquireRequest) -> Result<bool, Fault> {
+        of_kind!(self.purge(request))
     }
 }

@@ -76,6 +76,14 @@ pub(super) fn target_error(
     error: TargetCommandError,
 ) -> CommandError {
     let error = match error {
+        // Every peer would get this refusal, so do not suggest another one.
+        TargetCommandError::Target(fault) if fault.code == ErrorCode::ForeignProgress => {
+            return CommandError::exists(Fault {
+                object: format!("job {job}"),
+                found: redactable!("{left}: {}", fault.found),
+                ..fault
+            });
+        }
         TargetCommandError::Target(fault) => fault,
         TargetCommandError::Table(error) => return table_error(job, error),
     };

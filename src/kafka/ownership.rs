@@ -43,6 +43,22 @@ impl KafkaOwnership {
             .map(|fence| (fence, content)))
     }
 
+    /// Like `replace`, but refuses a fence that another cluster or job instance is using.
+    async fn replace_own(
+        &self,
+        request: &AcquireRequest,
+        change: impl Fn(&FenceRecord) -> FenceRecord + Sync,
+    ) -> Result<Option<EvictedOwner>, KafkaError> {
+        let change = |fence: &FenceRecord| {
+            if fence.belongs_to(request) {
+                Ok(Some(change(fence)))
+            } else {
+                fence.require_free_for(request).map(|()| None)
+            }
+        };
+        self.replace(&request.job, &change).await
+    }
+
     /// Evicts the owner and replaces the fence. `change` is evaluated twice: before the eviction, to avoid evicting an owner
     /// needlessly, and again afterwards, when no other producer can modify the fence.
     async fn replace(&self, job: &JobId, change: FenceChange<'_>) -> Result<Option<EvictedOwner>, KafkaError> {
@@ -108,14 +124,7 @@ impl OwnershipStore for KafkaOwnership {
     }
 
     async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, KafkaError> {
-        let change = |fence: &FenceRecord| {
-            if fence.belongs_to(request) {
-                Ok(Some(fence.fenced_out(request)))
-            } else {
-                fence.require_free_for(request).map(|()| None)
-            }
-        };
-        self.replace(&request.job, &change).await
+        self.replace_own(request, |fence| fence.fenced_out(request)).await
     }
 
     async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, KafkaError> {
@@ -125,8 +134,7 @@ impl OwnershipStore for KafkaOwnership {
         .await
     }
 
-    async fn purge(&self, job: &JobId) -> Result<bool, KafkaError> {
-        let change = |fence: &FenceRecord| Ok((fence.job().incarnation <= job.incarnation).then(|| fence.purged()));
-        Ok(self.replace(job, &change).await?.is_some())
+    async fn purge(&self, request: &AcquireRequest) -> Result<bool, KafkaError> {
+        Ok(self.replace_own(request, FenceRecord::purged).await?.is_some())
     }
 }

@@ -116,9 +116,11 @@ impl Error {
                  damaged."
                     .into()
             }
-            Self::ForeignProgress { .. } => "resume from that progress with `peer submit FILE --adopt`, or \
-                discard it with `peer purge JOB --target`"
-                .into(),
+            Self::ForeignProgress { .. } => {
+                "to leave the target to the other job, run `peer purge JOB`, which does not touch that progress. To take over \
+                 from the other job, run `peer submit FILE --adopt`"
+                    .into()
+            }
         }
     }
 }

@@ -74,13 +74,26 @@ impl EmbeddedPeer {
             .is_ok_and(|fence| fence.is_some())
     }
 
-    /// Deletes the job's progress from the target, and fences out any earlier run that still owns it.
+    /// Fences out an earlier run of the job, and deletes its progress from the target.
     ///
     /// # Errors
     /// The target is unreachable, or returns an error.
-    pub(crate) async fn forget_progress(&self, spec: &JobSpec) -> Result<(), CommandError> {
-        let purged = target_commands::forget(&first_incarnation(spec), &spec.sink).await;
+    pub(crate) async fn discard_earlier_run(&self, spec: &JobSpec) -> Result<(), CommandError> {
+        let purged = target_commands::adopt_and_purge(&self.parts.handle, first_incarnation(spec), &spec.sink).await;
         purged.map_err(CommandError::failed)
+    }
+
+    /// Deletes this run's progress from the target.
+    ///
+    /// # Errors
+    /// The target is unreachable or returns an error, or another run has taken over.
+    pub(crate) async fn forget_progress(&self, spec: &JobSpec) -> Result<(), CommandError> {
+        let peer = &self.parts.handle;
+        let Some(record) = peer.record(&spec.name) else {
+            return Ok(());
+        };
+        let purged = target_commands::purge_target(peer, &record, &spec.sink).await;
+        purged.map(drop).map_err(CommandError::failed)
     }
 
     /// Stops the tasks gracefully, so that the fence is released.

@@ -405,11 +405,13 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
     let mut other_instance = fixture.request("b");
     other_instance.instance = JobInstanceId("2".repeat(32));
     for request in [other_cluster, other_instance] {
+        let purged = Ownership::new(&fixture.sink).purge(&request).await;
+        assert!(matches!(purged, Err(Error::ForeignProgress { .. })), "{purged:?}");
         let error = Target::acquire(&fixture.sink, request).await.expect_err("refused");
         let text = error.to_string();
         assert!(matches!(error, Error::ForeignProgress { .. }), "{error:?}");
         assert!(
-            text.contains("the target contains progress for job `orders`") && text.contains("peer purge --target"),
+            text.contains("the progress of job `orders` on the target belongs to another "),
             "{text}"
         );
         assert_eq!(error.disposition(), Disposition::Fatal);
@@ -481,8 +483,18 @@ async fn purge_fences_the_owner_and_removes_only_its_job() {
     let mut request = fixture.request("a");
     request.job = other.clone();
     let survivor = Target::acquire(&fixture.sink, request).await.expect("acquired");
-    assert!(Ownership::new(&fixture.sink).purge(&fixture.job).await.expect("purged"));
-    assert!(!Ownership::new(&fixture.sink).purge(&fixture.job).await.expect("nothing left"));
+    assert!(
+        Ownership::new(&fixture.sink)
+            .purge(&fixture.request("b"))
+            .await
+            .expect("purged")
+    );
+    assert!(
+        !Ownership::new(&fixture.sink)
+            .purge(&fixture.request("b"))
+            .await
+            .expect("nothing left")
+    );
     assert!(target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_err());
     assert!(fixture.rows().await.is_empty());
     assert_eq!(Ownership::new(&fixture.sink).inspect(&fixture.job).await.expect("read"), None);

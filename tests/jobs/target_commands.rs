@@ -149,9 +149,10 @@ fn p4_adopting_another_clusters_progress_fences_its_owner() {
     our.json(&["submit", path, "--no-check"]).unwrap();
     let failed = await_state(our, "failed");
     let reason = failed["reason"].as_str().unwrap();
-    for told in ["PEER1316", "another cluster", "their-1", "submit --adopt"] {
+    for told in ["PEER1316", "another cluster", "their-1"] {
         assert!(reason.contains(told), "{told}: {reason}");
     }
+    assert!(failed["failure"]["fix"].to_string().contains("--adopt"), "{failed:#}");
     insert(&cluster, 20);
     await_equal(their, &cluster);
     assert_eq!(status(their)["sink"]["epoch"], 1, "who only asked took nothing");
@@ -170,6 +171,56 @@ fn p4_adopting_another_clusters_progress_fences_its_owner() {
     // The old owner finds that it is not its progress any more, says so, and leaves it alone.
     let left = await_state(their, "failed");
     assert!(left["reason"].as_str().unwrap().contains("our-1"), "{left:#}");
+}
+
+/// Starts the job in `cluster`, and lets a second cluster with the same key take it over.
+fn taken_over(cluster: &TestCluster) -> PeerGroup {
+    let path = &cluster.file_of(&TABLES);
+    let old = cluster.peers.any();
+    old.json(&["submit", path]).unwrap();
+    await_state(old, "streaming");
+    let mut standby = PeerGroup::new("standby");
+    let key = cluster.peers.key_file();
+    let new = standby.add("standby", "here", &["--key-file", key.to_str().unwrap()]);
+    new.json(&["submit", path, "--adopt"]).unwrap();
+    await_state(new, "streaming");
+    await_state(old, "failed");
+    standby
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p4_old_cluster_cannot_delete_the_progress_of_its_successor() {
+    let cluster = with_tables(TestCluster::builder(JOB).one_peer());
+    let standby = taken_over(&cluster);
+    let old = cluster.peers.any();
+    let epoch = status(standby.any())["sink"]["epoch"].clone();
+    let fix = status(old)["failure"]["fix"].to_string();
+    for command in [&["purge", JOB, "--target", "--yes"][..], &["stop", JOB, "--fence"]] {
+        let refusal = old.json(command).unwrap_err();
+        assert!(refusal.contains("PEER1316") && !refusal.contains("--address"), "{refusal}");
+    }
+    assert!(fix.contains("`peer purge orders`") && !fix.contains("--target"), "{fix}");
+    old.json(&["purge", JOB, "--yes"]).unwrap();
+    until("the old owner has looked at the target", SOON, || {
+        old.log()
+            .contains("the progress on the target belongs to another job")
+            .then_some(())
+    });
+    insert(&cluster, 5);
+    await_equal(standby.any(), &cluster);
+    assert_eq!(status(standby.any())["sink"]["epoch"], epoch);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn abandoned_progress_can_be_purged_after_it_is_adopted() {
+    let cluster = with_tables(TestCluster::builder(JOB).one_peer());
+    taken_over(&cluster).kill_all();
+    cluster.job_command("stop");
+    cluster.cli(&["submit", &cluster.file_of(&TABLES), "--adopt"]);
+    cluster.cli(&["purge", JOB, "--target", "--yes"]);
+    assert_eq!(meta_rows(&cluster), 0);
 }
 
 #[test]

@@ -379,6 +379,24 @@ fn new_cluster_resumes_from_the_meta_topic_only_with_adopt() {
 
 #[test]
 #[ignore = "needs Kafka"]
+fn p4_old_cluster_cannot_purge_the_meta_topic_of_its_successor() {
+    let mut cluster = TestCluster::builder("successor").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 10);
+    cluster.start_kafka_job("");
+    let old = std::mem::replace(&mut cluster.peers, PeerGroup::new("successor"));
+    cluster.peers.add("new", "shanghai", &[]);
+    cluster.cli(&["submit", "--adopt", &cluster.kafka_job_file("")]);
+    cluster.await_applied();
+    let job = &cluster.job.name;
+    let refusal = old.any().json(&["purge", job, "--target", "--yes"]).unwrap_err();
+    assert!(refusal.contains("PEER1316"), "{refusal}");
+    old.any().json(&["purge", job, "--yes"]).unwrap();
+    cluster.insert_rows(11, 20);
+    cluster.await_consumer_equal();
+}
+
+#[test]
+#[ignore = "needs Kafka"]
 fn deleted_meta_topic_stops_the_job() {
     let cluster = TestCluster::builder("deleted").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 10);

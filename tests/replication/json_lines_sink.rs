@@ -131,7 +131,7 @@ impl OwnershipStore for Files {
         Ok(None)
     }
 
-    async fn purge(&self, _: &JobId) -> Result<bool, FlowError> {
+    async fn purge(&self, _: &AcquireRequest) -> Result<bool, FlowError> {
         Ok(std::fs::remove_file(self.folder.join("fence")).is_ok())
     }
 }

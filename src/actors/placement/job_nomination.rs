@@ -11,7 +11,7 @@ use crate::actors::job_table::view::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
 use crate::core::check::circular::PrecedingJobs;
-use crate::core::ids::{Epoch, JobId, NodeId};
+use crate::core::ids::{Epoch, JobId, JobInstanceId, NodeId};
 use crate::core::job::failure::{Cause, Move, RunId, moves_of};
 use crate::core::job::merge::{EffectiveState, RunSpec, effective};
 use crate::core::job::record::{Claim, Dot, JobRecord, canonical_json};
@@ -334,15 +334,20 @@ impl JobNomination {
         (claim.owner == self.node && !claim.is_released).then(|| claim.clone())
     }
 
+    pub(crate) fn instance(&self) -> Option<JobInstanceId> {
+        self.record.as_ref().map(|record| record.instance().clone())
+    }
+
     /// Returns the job's target, or `None` if the job's spec cannot be parsed.
     pub(crate) fn sink(&self) -> Option<SinkSpec> {
         self.spec.as_ref().map(|spec| spec.sink.kind.clone())
     }
 
-    /// Returns the spec of a purged job if this peer was its last owner. The last owner must clean up the job's target.
-    pub(crate) fn spec_for_cleanup(self, node: &NodeId) -> Option<JobSpec> {
-        let owner = self.record.as_ref()?.claim.as_ref().map(|claim| &claim.owner);
-        if owner == Some(node) { self.spec } else { None }
+    /// Returns the spec and instance of a purged job if this peer was its last owner. The last owner must clean up the job's
+    /// target.
+    pub(crate) fn spec_for_cleanup(self, node: &NodeId) -> Option<(JobSpec, JobInstanceId)> {
+        let claim = self.record.as_ref()?.claim.as_ref().filter(|claim| claim.owner == *node)?;
+        Some((self.spec?, claim.instance.clone()))
     }
 
     /// Returns why the job is not running. Empty if there is no reason to report.
@@ -381,7 +386,7 @@ mod tests {
 
     use super::*;
     use crate::core::error_code::ErrorCode;
-    use crate::core::ids::{JobInstanceId, JobName};
+    use crate::core::ids::JobName;
     use crate::core::job::operations::{self as operations, Actor, WriteResult};
     use crate::core::member::Member;
 

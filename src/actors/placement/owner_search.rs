@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
-use crate::core::ids::{JobId, NodeId};
+use crate::core::ids::{JobId, JobInstanceId, NodeId};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
 use crate::flow::sink::OwnershipStore;
@@ -23,6 +23,7 @@ const QUIET_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct Search {
     pub job: JobId,
+    pub instance: Option<JobInstanceId>,
     /// The last owner; `None` if it is not known.
     pub owner: Option<NodeId>,
     pub sink: Option<SinkSpec>,
@@ -67,10 +68,11 @@ async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration>
     me.ping(peer?).await.then_some(PROTECTION)
 }
 
-/// Checks whether another owner of this cluster has just committed or sent a heartbeat. An owner from another cluster is ignored
-/// here, because acquiring the fence will fail with an error that names that cluster.
+/// Checks whether another owner of this job has just committed or sent a heartbeat. An owner from another cluster or job instance
+/// is ignored here, because acquiring the fence will fail with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
     let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
-    let is_other = row.cluster_id == *me.cluster_id() && row.owner.is_some_and(|owner| !me.is_self(&owner));
+    let is_same_job = row.cluster_id == *me.cluster_id() && search.instance == Some(row.instance);
+    let is_other = is_same_job && row.owner.is_some_and(|owner| !me.is_self(&owner));
     QUIET_MAX.checked_sub(row.quiet?).filter(|lasts| is_other && !lasts.is_zero())
 }

@@ -154,9 +154,10 @@ impl PlacementState {
         let Some(nomination) = is_over.then(|| self.nominations.remove(id)).flatten() else {
             return;
         };
-        if let Some(spec) = nomination.spec_for_cleanup(self.args.me.node()) {
+        if let Some((spec, instance)) = nomination.spec_for_cleanup(self.args.me.node()) {
             self.send_to_tasks(TasksMsg::CleanTarget {
                 job: id.clone(),
+                instance,
                 sink: Box::new(spec.sink.kind),
             });
         }
@@ -215,6 +216,7 @@ impl PlacementState {
             NominationEffect::ProbeOwner(owner) => {
                 let search = Search {
                     job: id.clone(),
+                    instance: nomination.instance(),
                     owner,
                     sink: nomination.sink(),
                 };

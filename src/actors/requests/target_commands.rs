@@ -10,13 +10,12 @@ use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
-use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
 use crate::core::fault::Fault;
-use crate::core::ids::{Epoch, JobId, JobInstanceId};
+use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::job::record::{Claim, JobRecord};
 use crate::core::job::spec::SinkSpec;
-use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use crate::core::ownership::fence::{EvictedOwner, FenceRow};
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
 
@@ -45,12 +44,12 @@ pub(crate) async fn fence_target(
     record: &JobRecord,
     sink: &SinkSpec,
 ) -> Result<Option<EvictedOwner>, TargetCommandError> {
-    let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
+    let request = peer.me().acquire_request(record.job_id(), record.instance().clone());
     let shut = async {
         let target = TargetOwnership(sink);
         let ended = target.fence_out(&request).await?;
         for (job, instance) in target.earlier_incarnations(&request).await? {
-            target.fence_out(&acquire_request(peer.me(), job, instance)).await?;
+            target.fence_out(&peer.me().acquire_request(job, instance)).await?;
         }
         Ok(ended)
     };
@@ -93,7 +92,7 @@ pub(crate) async fn adopt_in_target(
     instance: JobInstanceId,
     sink: &SinkSpec,
 ) -> Result<Option<EvictedOwner>, TargetCommandError> {
-    Ok(with_timeout(sink, TargetOwnership(sink).adopt(&acquire_request(peer.me(), job, instance))).await?)
+    Ok(with_timeout(sink, TargetOwnership(sink).adopt(&peer.me().acquire_request(job, instance))).await?)
 }
 
 /// Reads the job's fence from the target. Returns `None` if no cluster has ever acquired it.
@@ -104,42 +103,35 @@ pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<Fe
     Ok(with_timeout(sink, TargetOwnership(sink).inspect(job)).await?)
 }
 
-/// Fences out the owner of a job that is not in this job table, and deletes the job's progress.
+/// Adopts the progress of a job that is not in this job table, which fences out its owner, and then deletes that progress.
 ///
 /// # Errors
 /// The target is unreachable from this peer, or returns an error.
-pub(crate) async fn forget(job: &JobId, sink: &SinkSpec) -> Result<(), Fault> {
-    with_timeout(sink, TargetOwnership(sink).purge(job)).await.map(drop)
+pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Fault> {
+    let request = peer.me().acquire_request(job, peer.new_instance());
+    let discard = async {
+        let target = TargetOwnership(sink);
+        target.adopt(&request).await?;
+        target.purge(&request).await.map(drop)
+    };
+    with_timeout(sink, discard).await
 }
 
 /// Deletes the job's metadata rows on the target, including those of earlier incarnations. Returns false if there were none.
 ///
 /// # Errors
-/// The target is unreachable from this peer, or returns an error.
-pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, TargetCommandError> {
-    let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
+/// The target is unreachable from this peer or returns an error, or the progress belongs to another cluster or job instance.
+pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, Fault> {
+    let request = peer.me().acquire_request(record.job_id(), record.instance().clone());
     let forget = async {
         let target = TargetOwnership(sink);
-        let mut forgot = target.purge(&request.job).await?;
-        for (job, _) in target.earlier_incarnations(&request).await? {
-            forgot |= target.purge(&job).await?;
+        let mut forgot = target.purge(&request).await?;
+        for (job, instance) in target.earlier_incarnations(&request).await? {
+            forgot |= target.purge(&peer.me().acquire_request(job, instance)).await?;
         }
         Ok(forgot)
     };
-    Ok(with_timeout(sink, forget).await?)
-}
-
-fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> AcquireRequest {
-    AcquireRequest {
-        job,
-        cluster_id: me.cluster_id().clone(),
-        instance,
-        owner: me.node().clone(),
-        owner_name: me.name().to_owned(),
-        generation: me.generation(),
-        epoch_seen: Epoch(0),
-        protection: Duration::ZERO,
-    }
+    with_timeout(sink, forget).await
 }
 
 async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {

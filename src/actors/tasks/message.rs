@@ -100,6 +100,7 @@ pub enum TasksMsg {
     /// From `placement`: a job that last ran here was purged, so its progress is to be deleted from the target.
     CleanTarget {
         job: JobId,
+        instance: JobInstanceId,
         sink: Box<SinkSpec>,
     },
     /// From `incoming`: a sink on this or another peer subscribes to a job's changes.

@@ -7,25 +7,23 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::actors::targets::TargetOwnership;
-use crate::core::ids::{ClusterId, JobId};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::SinkSpec;
+use crate::core::ownership::fence::AcquireRequest;
 use crate::flow::sink::OwnershipStore;
 
 /// Timeout for cleaning up one target.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Fences off the job's owner and deletes the job's metadata rows on the target, unless another cluster has adopted them.
-pub(crate) async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: ClusterId) {
-    let target = TargetOwnership(&sink);
-    let cleaning = async {
-        match target.inspect(&job).await? {
-            Some(fence) if fence.cluster_id == cluster_id => target.purge(&job).await,
-            _ => Ok(false),
-        }
-    };
-    match timeout(TIMEOUT, cleaning).await {
+/// Fences off the job's owner and deletes the job's metadata rows on the target, unless another job has adopted them.
+pub(crate) async fn clean_target(request: AcquireRequest, sink: SinkSpec) {
+    let job = &request.job;
+    match timeout(TIMEOUT, TargetOwnership(&sink).purge(&request)).await {
         Ok(Ok(false)) => info!(job = %job, "the target has no saved progress for this cluster"),
         Ok(Ok(true)) => info!(job = %job, "progress was removed from the target"),
+        Ok(Err(fault)) if fault.code == ErrorCode::ForeignProgress => {
+            info!(job = %job, "the progress on the target belongs to another job, and is kept");
+        }
         Ok(Err(fault)) => warn!(job = %job, error = %fault.found, "cannot remove the job's progress from the target"),
         Err(_) => warn!(job = %job, "cannot remove the job's progress from the target: the target did not answer"),
     }

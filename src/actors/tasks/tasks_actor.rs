@@ -355,10 +355,11 @@ impl Actor for Tasks {
             TasksMsg::ChangeSink { job, spec, dot } => state.change_sink(&job, *spec, dot),
             TasksMsg::StopSink { job, reason } => state.stop_sink(&job, &reason),
             TasksMsg::ReleaseClaim { job, claim } => state.release_claim(&job, claim.map(|claim| *claim)),
-            TasksMsg::CleanTarget { job, sink } => {
+            TasksMsg::CleanTarget { job, instance, sink } => {
                 // The job may have been submitted again, and its new sink may already be running.
                 state.sinks.retain(|_, sink| *sink.job() != job);
-                drop(state.cleaning.spawn(clean_target(job, *sink, state.me.cluster_id().clone())));
+                let request = state.me.acquire_request(job, instance);
+                drop(state.cleaning.spawn(clean_target(request, *sink)));
             }
             TasksMsg::Subscribe {
                 subscription,

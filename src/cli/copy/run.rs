@@ -182,7 +182,7 @@ impl<'a> CopyRun<'a> {
                 continue;
             }
             if self.flags.restart {
-                self.peer.forget_progress(spec).await?;
+                self.peer.discard_earlier_run(spec).await?;
                 continue;
             }
             if self.flags.follow && spec.source.endpoint.ignores_binlog {

@@ -80,7 +80,7 @@ async fn purge_with_target(peer: &PeerHandle, job: &JobName) -> Result<ChangeVie
     let sink = parse_stored_spec(&record)?.sink.kind;
     let left = "the job is held, but was not purged";
     let forgot = purge_target(peer, &record, &sink).await;
-    let forgot = forgot.map_err(|error| target_error(job, &sink, left, ("purge", "--target"), error))?;
+    let forgot = forgot.map_err(|error| target_error(job, &sink, left, ("purge", "--target"), error.into()))?;
     let purged = change_job(peer, job, JobTableChange::Purge, "purge", None).await?;
     let target = TargetView {
         endpoint: endpoint(&sink),

@@ -74,18 +74,16 @@ impl FenceRow {
     /// Returns the error message for a job that finds a fence on its target that the job did not create.
     pub fn foreign_progress(&self, job: &JobName, cluster_id: &ClusterId) -> String {
         let of_whom = if self.cluster_id == *cluster_id {
-            "an earlier job with this name"
+            "another job with this name"
         } else {
             "another cluster"
         };
-        let by = if self.owner_name.is_empty() {
-            "nobody yet".to_owned()
-        } else {
-            format!("`{}`", self.owner_name)
+        let owner = match self.owner {
+            Some(_) => format!("whose peer `{}` acquired it", self.owner_name),
+            None => "which last acquired it".to_owned(),
         };
         format!(
-            "the target contains progress for job `{job}` written by {of_whom} (owner {by}) at {} UTC; run `peer submit --adopt` \
-             to resume from that progress, or `peer purge --target` to discard it",
+            "the progress of job `{job}` on the target belongs to {of_whom}, {owner} at {} UTC",
             self.since
         )
     }

@@ -134,8 +134,9 @@ pub trait OwnershipStore: Send + Sync {
     /// `None` if there is no such progress, or if the requester already owns it.
     fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
 
-    /// Fences out the owner, and deletes the fence and progress. Returns false if there was nothing to delete.
-    fn purge(&self, job: &JobId) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+    /// Fences out the owner, and deletes the fence and progress. Returns false if there was nothing to delete. Refuses progress
+    /// that belongs to another cluster or job instance, because a silent owner may still depend on it.
+    fn purge(&self, request: &AcquireRequest) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
 /// The job settings and resources that a sink needs to apply one stream.

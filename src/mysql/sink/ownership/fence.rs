@@ -257,16 +257,6 @@ pub(crate) async fn release(
     Ok(is_ours)
 }
 
-/// Evicts the job's current owner, whichever instance of the job it runs, by raising the epoch and killing older sessions.
-/// Returns false if there is no fence row.
-pub(crate) async fn evict_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
-    if read(session, meta, job).await?.is_none() {
-        return Ok(false);
-    }
-    replace_owner(session, meta, job, "owner_id = '', owner_name = ''", &job_condition(job)).await?;
-    Ok(true)
-}
-
 /// Increments the epoch of the given fence rows, sets the given values, and kills the previous owner's sessions.
 pub(super) async fn replace_owner(
     session: &mut Session,

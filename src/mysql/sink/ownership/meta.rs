@@ -247,7 +247,7 @@ impl Meta {
 
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
         let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), job_condition(job)));
-        format!("BEGIN; {}; COMMIT", deletes.join("; "))
+        deletes.join("; ")
     }
 
     /// Creates the schema and its tables. `fence` is created last because it marks the schema as complete. If creation is

@@ -143,17 +143,48 @@ impl Ownership {
         Ok(())
     }
 
-    async fn evict(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
+    /// Evicts the owner of the requesting job, and stores `owner_name` in its place.
+    async fn evict(
+        &self,
+        session: &mut Session,
+        request: &AcquireRequest,
+        owner_name: &str,
+    ) -> Result<Option<(FenceRow, Epoch)>, Error> {
         let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
             return Ok(None);
         };
         refuse_foreign(&found, &request.job, &request.cluster_id, &request.instance)?;
-        let values = format!(
-            "owner_id = '', owner_name = {}",
-            quote::text(&format!("stop --fence on {}", request.owner_name))
-        );
+        let values = format!("owner_id = '', owner_name = {}", quote::text(owner_name));
         let epoch = replace_owner(session, &self.meta, &request.job, &values, &rows_of(&found, &request.job)).await?;
         Ok(Some((found, epoch)))
+    }
+
+    async fn drop_staging_tables(&self, session: &mut Session, job: &JobId) -> Result<(), Error> {
+        // A job whose definitions are damaged must still be purged.
+        let tables = progress_store::read_tables(session, &self.meta, job).await;
+        for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
+            let live = table.target_name();
+            let staging = quote::table(&staging_name(table.target_name()));
+            session.execute("SET SESSION foreign_key_checks = 0").await?;
+            session.execute(format!("DROP TABLE IF EXISTS {staging}")).await?;
+            warn!(table = %live, "the job was purged while the table was being copied again; the table is stale and lacks its \
+                foreign keys");
+        }
+        Ok(())
+    }
+
+    /// Deletes the job's rows, unless another job has adopted them since the owner was evicted.
+    async fn delete_rows(&self, session: &mut Session, request: &AcquireRequest) -> Result<(), Error> {
+        let job = &request.job;
+        let fence = self.meta.table("fence");
+        session.execute("BEGIN").await?;
+        let lock = format!("SELECT epoch FROM {fence} WHERE {} FOR UPDATE", job_condition(job));
+        session.first::<u64>(lock).await?;
+        if let Some(found) = fence::read(session, &self.meta, job).await? {
+            refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
+        }
+        session.execute(self.meta.purge_statement(job)).await?;
+        session.execute("COMMIT").await.map(drop)
     }
 
     async fn take_over(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
@@ -234,7 +265,8 @@ impl OwnershipStore for Ownership {
             return Ok(None);
         };
         fence::prepare_control(&mut session).await?;
-        let ended = self.evict(&mut session, request).await?;
+        let by = format!("stop --fence on {}", request.owner_name);
+        let ended = self.evict(&mut session, request, &by).await?;
         Ok(close_with(session, ended).await)
     }
 
@@ -247,25 +279,16 @@ impl OwnershipStore for Ownership {
         Ok(close_with(session, ended).await)
     }
 
-    async fn purge(&self, job: &JobId) -> Result<bool, Error> {
+    async fn purge(&self, request: &AcquireRequest) -> Result<bool, Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(false);
         };
         fence::prepare_control(&mut session).await?;
         self.meta.ensure(&mut session).await?;
-        let exists = fence::evict_owner(&mut session, &self.meta, job).await?;
+        let exists = self.evict(&mut session, request, "").await?.is_some();
         if exists {
-            // A job whose definitions are damaged must still be purged.
-            let tables = progress_store::read_tables(&mut session, &self.meta, job).await;
-            for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
-                let live = table.target_name();
-                let staging = quote::table(&staging_name(table.target_name()));
-                session.execute("SET SESSION foreign_key_checks = 0").await?;
-                session.execute(format!("DROP TABLE IF EXISTS {staging}")).await?;
-                warn!(table = %live, "the job was purged while the table was being copied again; the table is stale and lacks \
-                    its foreign keys");
-            }
-            session.execute(self.meta.purge_statement(job)).await?;
+            self.drop_staging_tables(&mut session, &request.job).await?;
+            self.delete_rows(&mut session, request).await?;
         }
         session.close().await;
         Ok(exists)
