@@ -81,7 +81,7 @@ impl GossipRunner {
     ) -> Self {
         let id = endpoint.node_id().clone();
         Self {
-            tracker: Tracker::new(id.clone(), config.interval),
+            tracker: Tracker::new(id.clone(), config.generation, config.interval),
             config,
             id,
             address: endpoint.advertise_addr(),
@@ -193,10 +193,7 @@ impl GossipRunner {
         let tracker = &mut self.tracker;
         handle.with_chitchat(|chitchat| update_tracker(tracker, chitchat, now)).await;
         let view = tracker.view(now);
-        replace(
-            &self.published.original,
-            tracker.original(self.config.generation, self.address),
-        );
+        replace(&self.published.original, tracker.original(self.address));
         // The roster is published last, so that a task woken by it finds facts that are at least as new.
         replace(&self.published.heartbeats, tracker.heartbeats());
         replace(&self.published.facts, view.facts);

@@ -87,6 +87,7 @@ fn generation_of(library_generation: u64) -> Generation {
 #[derive(Debug)]
 pub(crate) struct Tracker {
     own: NodeId,
+    generation: Generation,
     interval: Duration,
     entries: BTreeMap<(NodeId, u64), Entry>,
     /// Peers that an operator removed with `peer node forget`, on this or another peer.
@@ -113,9 +114,10 @@ struct Entry {
 
 impl Tracker {
     /// Creates an empty tracker. `interval` is the gossip interval.
-    pub(crate) fn new(own: NodeId, interval: Duration) -> Self {
+    pub(crate) fn new(own: NodeId, generation: Generation, interval: Duration) -> Self {
         Self {
             own,
+            generation,
             interval,
             entries: BTreeMap::new(),
             forgotten: ForgottenPeers::new(),
@@ -133,6 +135,10 @@ impl Tracker {
             entry.is_seen = false;
         }
         for seen in all {
+            // A later start under this peer's id is a clone, which must not replace this peer's own entry.
+            if seen.id == self.own && generation_of(seen.generation) > self.generation {
+                continue;
+            }
             let key = (seen.id.clone(), seen.generation);
             let entry = self.entries.entry(key).or_insert_with(|| Entry::first(&seen, now));
             entry.update(&seen, now, &pairs);
@@ -196,13 +202,10 @@ impl Tracker {
         View { roster, facts }
     }
 
-    /// Returns the address of another running peer that has this peer's id and started no later than `generation`. If there is
+    /// Returns the address of another running peer that has this peer's id and started no later than this peer. If there is
     /// such a peer, this peer was started from a copy of its `data_dir`.
-    pub(crate) fn original(&self, generation: Generation, address: SocketAddr) -> Option<SocketAddr> {
-        let own = self
-            .entries
-            .iter()
-            .filter(|((id, start), _)| *id == self.own && generation_of(*start) <= generation);
+    pub(crate) fn original(&self, address: SocketAddr) -> Option<SocketAddr> {
+        let own = self.entries.iter().filter(|((id, _), _)| *id == self.own);
         let mut others = own.map(|(_, entry)| entry).filter(|entry| entry.address != address);
         others
             .find(|entry| entry.is_live && entry.heartbeats >= CLONE_HEARTBEATS)
@@ -398,7 +401,7 @@ mod tests {
     }
 
     fn tracker() -> Tracker {
-        Tracker::new(NodeId("own".into()), INTERVAL)
+        Tracker::new(NodeId("own".into()), Generation(1), INTERVAL)
     }
 
     /// Simulates one poll at second `at`. Each peer's name is its id without the digits.
@@ -442,6 +445,12 @@ mod tests {
         );
         let both = [seen("a", 1, 5, false), seen("a", 2, 2, true)];
         assert_eq!(observe(&mut tracker, 2, &both), [("a".into(), 2, MemberState::Alive)]);
+    }
+
+    #[test]
+    fn clone_does_not_replace_the_own_entry() {
+        let found = observe(&mut tracker(), 0, &[seen("own", 1, 5, true), seen("own", 2, 1, true)]);
+        assert_eq!(found, [("own".into(), 1, MemberState::Alive)]);
     }
 
     #[test]

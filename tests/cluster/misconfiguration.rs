@@ -100,6 +100,41 @@ fn peer_with_a_cloned_data_dir_exits_with_an_explanation() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
+fn original_keeps_running_its_job_after_a_clone_has_exited() {
+    let mut cluster = TestCluster::streaming("original", &["t"]);
+    let seed = cluster.peers.add("two", "elsewhere", &[]).run_field("peer");
+    cluster.peers.await_members(2);
+    cluster.cli(&["node", "drain", "two"]);
+    let original = cluster.peers.peer("one");
+    original.signal("STOP");
+    copy_folder(&original.data_dir(), &guard::folder().join("copy"));
+    original.signal("CONT");
+    let talk = refused_join(&cluster.peers, &seed, "copy", &[]);
+    assert!(talk.contains("PEER1606"), "{talk}");
+
+    for peer in &cluster.peers.members {
+        until(&format!("{} lists the original as alive", peer.name), LIMIT, || {
+            let members = peer.json(&["members"]).ok()?;
+            let mut members = members["members"].as_array()?.iter();
+            members
+                .any(|member| member["name"] == "one" && member["state"] == "alive")
+                .then_some(())
+        });
+    }
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_equal(2 * LIMIT);
+    for peer in &cluster.peers.members {
+        cluster.await_status_on(peer, "the original runs the job", |status| {
+            status["caught_up"] == true && status["sink"]["peer"] == "one"
+        });
+    }
+    cluster.job_command("restart");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.await_equal(2 * LIMIT);
+}
+
+#[test]
 #[ignore = "starts real peers"]
 fn unreachable_advertised_address_is_refused() {
     let (mut good, mut bad) = (PeerGroup::new("reached"), PeerGroup::new("unreached"));
