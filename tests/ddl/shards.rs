@@ -87,6 +87,26 @@ fn p1_rolling_ddl_works_across_shards_of_two_jobs() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn wait_for_the_schema_change_of_another_job_is_bounded_and_reported() {
+    let cluster = merged("shardwait", &SHARDS);
+    let reader = cluster.read_on_target("t");
+    cluster.on_source(&["ALTER TABLE {}.s1 ADD c INT"]);
+    let holder = until("the first job waits for the reader", Duration::from_secs(60), || {
+        cluster.target_lock_waiters("{}").pop()
+    });
+    cluster.on_source(&["ALTER TABLE {}.s2 ADD c INT", "INSERT INTO {}.s2 VALUES (4, 'c', 1)"]);
+    let message = cluster.expand(&format!(
+        "waiting for another job to finish altering {{}}.t in session {holder}"
+    ));
+    until("the second job says what it waits for", Duration::from_secs(50), || {
+        cluster.peers.any().log().contains(&message).then_some(())
+    });
+    drop(reader);
+    cluster.await_rows(servers().target, "1a,2b,4c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
     for (word, second) in [
         ("shardtype", "ALTER TABLE {}.s2 ADD c DATE"),

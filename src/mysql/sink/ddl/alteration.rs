@@ -3,6 +3,8 @@
 //! In order of preference: run the source's own statement; run an `ALTER TABLE` that is generated from two definitions; or copy
 //! the table again. Planning changes only shadow tables.
 
+use std::time::Duration;
+
 use crate::core::ddl::online_change;
 use crate::core::ddl::rewrite::{self, ColumnChanges};
 use crate::core::disposition::Disposition;
@@ -32,6 +34,8 @@ use tracing::{info, warn};
 const READING_BITS: u64 = 1 | 1 << 1 | 1 << 2 | 1 << 3 | 1 << 20 | 1 << 29;
 /// STRICT_ALL_TABLES, NO_AUTO_VALUE_ON_ZERO and ALLOW_INVALID_DATES: no value is changed silently, and zero dates are accepted.
 const LOSSLESS_MODE: u64 = 1 << 22 | 1 << 19 | 1 << 25;
+/// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
+const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Alteration {
@@ -182,12 +186,20 @@ pub(super) async fn may_copy_instead(
 /// lock is held until the session ends, which is after the commit.
 async fn other_shards(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<Vec<(String, TableSchema)>, Error> {
     let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
-    while session
-        .first::<Option<i64>>(format!("SELECT GET_LOCK({name}, 10)"))
-        .await?
-        .flatten()
-        != Some(1)
-    {}
+    let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
+    let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
+        conn.query_first::<Option<i64>, _>(lock).await
+    });
+    if locking.await?.flatten() != Some(1) {
+        let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
+        let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
+        return Err(Error::Waiting {
+            object: format!("table {}", table.target_name()),
+            found: format!("another job to finish altering {}{place}", table.target_name()),
+            expected: "one schema change at a time on a merged table".into(),
+            fix: "No action needed: the job continues when that schema change has finished.".into(),
+        });
+    }
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
     Ok(others
         .into_iter()
