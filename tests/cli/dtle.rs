@@ -177,8 +177,18 @@ fn dtle_job_replicates_one_table() {
         );
         nomad.expect(&format!("job plan {file}"), 255, &["use `peer plan FILE`"]);
         let certificate = servers().target.certificate();
-        nomad.expect(&format!("job run {file}"), 0, &[&certificate, "DTLE's format", "complete"]);
+        let first = nomad.expect(
+            &format!("job run {file}"),
+            0,
+            &[&certificate, "ParallelWorkers", "peer explain", "complete"],
+        );
+        println!("{first}");
+        for code in ["PEER1113", "PEER1802"] {
+            assert_eq!(first.matches(code).count(), 1, "{first}");
+        }
         nomad.await_streaming(&id);
+        let unchanged = nomad.expect(&format!("job run {file}"), 0, &[]);
+        assert!(!unchanged.contains("Warnings"), "{unchanged}");
         cluster.await_rows(servers().target, "1a");
         until("gossip has the state", LIMIT, || {
             nomad
@@ -367,7 +377,7 @@ fn fails_over_within_its_site(version: &'static str) {
         nomad.cluster.await_rows(servers().target, expected);
         nomad.cluster.peers.peer_mut(&owner).kill();
     }
-    let explained = ["Placement Failure", "dc2", "peer is dead"];
+    let explained = ["Placement Failure", "dc2", "no heartbeat"];
     until("the failure is explained", LIMIT, || {
         let (_, status) = output_of(&mut nomad.command(&format!("job status {id}")));
         explained.iter().all(|words| status.contains(words)).then_some(())

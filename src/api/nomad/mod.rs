@@ -29,7 +29,7 @@ use crate::commands::error::CommandError;
 use crate::commands::job::check;
 use crate::commands::job::holds::{Restart, Resume, Stop};
 use crate::commands::job::purge::Purge;
-use crate::commands::job::submit::Submit;
+use crate::commands::job::submit::{Submit, SubmitResult};
 use crate::commands::job_change::live_job;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, RequestContext};
@@ -202,7 +202,11 @@ impl NomadCall {
         if is_held(HoldKind::Failed) {
             self.run(Command::Restart(Restart::new(name.clone()))).await?;
         }
-        let mut warnings = check::lines(&submitted.warnings, WIDTH_DEFAULT);
+        // DTLE users run the same file again to resume a job, and have seen its warnings before.
+        let mut warnings = match submitted.result {
+            SubmitResult::Unchanged => String::new(),
+            SubmitResult::Accepted | SubmitResult::Updated => check::digest(&submitted.warnings, WIDTH_DEFAULT),
+        };
         if let Some(hold) = live_job(&self.peer, &name)?.holds.values().next() {
             warnings.push_str(&format!(
                 "The job is not running ({}). See `peer status {name}`.\n",

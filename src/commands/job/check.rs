@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -17,7 +18,7 @@ use crate::commands::http_request::Route;
 use crate::commands::job::plan::update_recheck;
 use crate::commands::job::submit::json_of;
 use crate::commands::job_change::live_job;
-use crate::commands::text::wrapped;
+use crate::commands::text::{wrapped, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::check::cluster::needs_login;
@@ -199,6 +200,25 @@ pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: 
             let head = format!("{:MARGIN$}{label:<10}", "");
             write_indented(&mut text, &head, DEEP_MARGIN, words, width);
         }
+    }
+    text
+}
+
+/// Formats warnings briefly: one entry for each code, and no fixes.
+pub(crate) fn digest(warnings: &[CheckLine], width: u16) -> String {
+    let findings = || warnings.iter().map(|check| &check.finding);
+    let mut text = String::new();
+    for code in findings().map(|finding| finding.id).unique() {
+        let same_found = findings()
+            .filter(|finding| finding.id == code)
+            .chunk_by(|finding| &finding.found);
+        let mut sentences = same_found
+            .into_iter()
+            .map(|(found, same)| format!("{}: {found}.", same.map(|finding| &finding.object).join(", ")));
+        write_wrapped(&mut text, &code.to_string(), &sentences.join(" "), width);
+    }
+    if !text.is_empty() {
+        text.push_str("`peer explain CODE` says what to do about a warning.\n");
     }
     text
 }
