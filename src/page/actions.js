@@ -1,8 +1,9 @@
 // What the page can change, and who is offered it. The peer checks the role again with each request.
 //
-// An action has a `key` for its texts, the `name` of its job or peer, and `steps`: requests, each with the command that does the same.
+// An action has a `key` for its texts, the `name` of its job, peer or group, and `steps`: requests, each with the command that does the same.
 
 export const mayOperate = ({ caller }) => caller.role !== 'viewer';
+export const maySwitchGroup = (page) => mayOperate(page) && !page.caller.jobs;
 export const mayDrain = ({ caller }) => caller.role === 'admin' && !caller.jobs;
 
 const step = (verb, name, collection = 'jobs') => ({
@@ -67,6 +68,11 @@ export function verifyAction({ name }, isRunning) {
 export function drainAction({ name, state }) {
   const verb = state === 'draining' ? 'undrain' : 'drain';
   return { key: verb, name, steps: [step(verb, name, 'members')] };
+}
+
+export function primaryAction({ name }, member) {
+  const request = { command: `peer group switch ${name} ${member}`, body: () => JSON.stringify({ member }) };
+  return { key: 'primary', name, member, steps: [{ ...step('switch', name, 'groups'), ...request }] };
 }
 
 /** An update names the version that was planned against, so that it cannot overwrite a colleague's change unseen. */

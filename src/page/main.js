@@ -8,6 +8,7 @@ import { settings } from './settings.js';
 import { needsOperator } from './situation.js';
 import { failure } from './parts/faults.js';
 import { changesView } from './views/changes.js';
+import { databasesView } from './views/databases.js';
 import { errorView } from './views/error.js';
 import { frame } from './views/frame.js';
 import { jobView } from './views/job.js';
@@ -26,6 +27,7 @@ const ROUTES = [
   [/^#\/jobs\/([\w-]+)\/edit$/, editView],
   [/^#\/jobs$/, jobsView],
   [/^#\/peers$/, peersView],
+  [/^#\/databases$/, databasesView],
   [/^#\/changes$/, changesView],
   [/^#\/submit$/, submitView],
   [/^#\/errors\/(PEER\d+)$/, errorView],

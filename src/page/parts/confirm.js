@@ -70,7 +70,7 @@ class Confirmation {
     const nameField = html`<label>${say('ask.type', { name })}
       <input name="confirmation" autocomplete="off" autocapitalize="off" @input=${this.#typeName}></label>`;
     const form = html`<form @submit=${this.#send}>
-      <h2 id="question">${say(`ask.${key}`, { name })}</h2>
+      <h2 id="question">${say(`ask.${key}`, this.#action)}</h2>
       ${[say(`ask.${key}.effect`), ...notes].map((text) => html`<p>${prose(text)}</p>`)}
       ${isUnaudited ? nothing : reasonField}
       ${isFinal ? nameField : nothing}

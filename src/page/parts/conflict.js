@@ -14,15 +14,16 @@ const FRESH_MS = 10_000;
 export function conflictBox(job, page) {
   if (!mayOperate(page)) return html`<p class="quiet">${say('conflict.hidden')}</p>`;
   const { data, error } = page.queries.read(`jobs/${job.name}/conflicts`, FRESH_MS);
-  // The answer may be older than the conflict at which the job stands now.
-  const conflict = data?.conflicts.find(({ decision, gtid }) => decision === 'paused' && gtid === (job.cause.gtid ?? ''));
+  // The answer may be older than the conflict at which the job stands now. It lists the newest conflict first, but the
+  // job's error names the oldest one of the transaction.
+  const conflict = data?.conflicts.findLast(({ decision, gtid }) => decision === 'paused' && gtid === (job.cause.gtid ?? ''));
   if (!conflict) return failure(error);
   const subject = { ...conflict, operation: conflict.operation.toUpperCase() };
   return html`<section class="conflict-box">
     <h2>${say('conflict.title')}</h2>
     <p>${say('conflict.subject', subject)} ${prose(say(`conflict.${conflict.kind}`))}</p>
     ${table('conflict', ['column', 'before', 'after', 'found'], rows(conflict))}
-    <p class="quiet">${say('conflict.hint')}</p>
+    <p class="quiet">${say(conflict.gtid ? 'conflict.hint' : 'conflict.hint.copy')}</p>
     <p class="buttons">${conflictActions(job, conflict.gtid).map((action) => actionButton(action, page.refresh))}</p>
   </section>`;
 }

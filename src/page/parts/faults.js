@@ -4,10 +4,10 @@ import { html, nothing } from '../vendor/lit-html.js';
 import { say } from '../words.js';
 import { codeLink, prose } from './text.js';
 
-/** Takes the faults of an error, or the findings of a check. Backticks stay, because a fix may be SQL. */
+/** Takes the faults of an error, or the findings of a check. */
 export function faultList(faults) {
   const label = (fault, field) => say(field === 'found' && !fault.expected ? 'fault.problem' : `fault.${field}`);
-  const row = (fault, field) => (fault[field] ? html`<dt>${label(fault, field)}</dt><dd>${fault[field]}</dd>` : nothing);
+  const row = (fault, field) => (fault[field] ? html`<dt>${label(fault, field)}</dt><dd>${prose(fault[field])}</dd>` : nothing);
   const item = (fault) => html`<li class=${fault.severity === 'warn' ? 'watch' : 'act'}>
     <b>${say(`fault.${fault.severity ?? 'fail'}`)}</b> ${codeLink(fault.code ?? fault.id)} ${prose(fault.object)}
     <dl class="facts">${['found', 'expected', 'fix'].map((field) => row(fault, field))}</dl>

@@ -3,6 +3,7 @@
 import { html } from '../vendor/lit-html.js';
 import { groupBy } from '../group-by.js';
 import { say } from '../words.js';
+import { prose } from './text.js';
 
 const VERDICTS = ['running', 'chosen', 'eligible', 'avoided', 'draining', 'full', 'dead', 'excluded'];
 
@@ -19,6 +20,6 @@ function column({ task, running, chosen }, rows) {
     .sort((a, b) => VERDICTS.indexOf(a.verdict) - VERDICTS.indexOf(b.verdict));
   const groups = groupBy(verdicts, (row) => say(`verdict.${row.verdict}`, row) ?? row.verdict);
   const group = ([words, peers]) =>
-    html`<dt class=${peers[0].verdict}>${peers.map((row) => row.peer).join(', ')}</dt><dd>${words}</dd>`;
+    html`<dt class=${peers[0].verdict}>${peers.map((row) => row.peer).join(', ')}</dt><dd>${prose(words)}</dd>`;
   return html`<div><h3>${say(`task.${task}`)}</h3><dl>${[...groups].map(group)}</dl></div>`;
 }

@@ -7,8 +7,12 @@ import { say } from '../words.js';
 const TOAST_MS = 4_000;
 let toastTimer;
 
+/** An SQL statement with quoted names, whose backticks are part of it, or else a part in backticks. */
+const CODE = /(\b(?:ALTER|CREATE|DROP|GRANT|RENAME|REVOKE|TRUNCATE)[A-Z_ ,]* `[^`]*`(?:[ .,(@]*(?:`[^`]*`|[A-Z_]+\b)\)?)*|`[^`]*`)/;
+
 /** A text whose parts in backticks are code. */
-export const prose = (text) => (text || '').split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+export const prose = (text) =>
+  (text || '').split(CODE).map((part, at) => (at % 2 ? html`<code>${part.startsWith('`') ? part.slice(1, -1) : part}</code>` : part));
 
 export const headline = (title, lead) =>
   html`<div class="headline"><h1>${title}</h1>${lead ? html`<p>${prose(lead)}</p>` : nothing}</div>`;

@@ -46,6 +46,7 @@ function navigation({ jobs, members }) {
       'peers.title',
       members.filter((member) => member.state === 'dead'),
     )}
+    ${link('databases', 'databases.title')}
     ${link('changes', 'changes.title')}
   </nav>`;
 }

@@ -65,8 +65,9 @@ function suspectChange(job, events) {
 function details(job, events, series, page) {
   const status = job.detail;
   const errors = status.errors.length ? status.errors : [errorOf(job)].filter(Boolean);
+  const reports = errors.map((error) => rawError(error, explain(job, page)));
   return html`
-    ${errors.length ? section('job.errors', errors.map(rawError)) : nothing}
+    ${errors.length ? section('job.errors', reports) : nothing}
     ${section('job.stages', [stageLine(status, toneOf(job)), positionFacts(status)])}
     ${series ? charts(job, series, events, page) : nothing}
     ${status.copy.tables_done < status.copy.tables ? section('copy.title', copy(status.copy)) : nothing}
@@ -77,9 +78,11 @@ function details(job, events, series, page) {
     </div>`;
 }
 
-/** It stays untranslated, because people search for it. */
-const rawError = ({ code, at, text, fix }) => html`<div class="raw">
-  <p>${codeLink(code)} ${moment(at)}</p><pre>${text}</pre><p class="quiet">${fix}</p>
+/** It stays untranslated, because people search for it. What the head of the page already says is left out. */
+const rawError = ({ code, at, text, fix }, { why, advice }) => html`<div class="raw">
+  <p>${codeLink(code)} ${moment(at)}</p>
+  ${text === why ? nothing : html`<pre>${prose(text)}</pre>`}
+  ${fix === advice ? nothing : html`<p class="quiet">${prose(fix)}</p>`}
 </div>`;
 
 function charts(job, series, history, { draw }) {

@@ -198,6 +198,8 @@ export default {
   'conflict.found': 'Target',
   'conflict.hint':
     'Find out what else writes to this table, or the conflict will recur. Then correct the row manually and try again, or:',
+  'conflict.hint.copy':
+    'The conflict occurred during the copy. Find out what else writes to this table, delete or correct the target’s row, and try again.',
   'conflict.hidden': 'Only operators and admins can see the row.',
 
   'peers.title': 'Peers',
@@ -214,6 +216,19 @@ export default {
   'peer.dead': 'not answering',
   'peer.left': 'left',
   'peer.draining': 'draining',
+
+  'databases.title': 'Databases',
+  'databases.heading': 'Database groups',
+  'databases.lead': 'A job that uses a group connects to the group’s primary.',
+  'databases.none': 'There are no database groups yet. An admin can create one with `peer group set`.',
+  'databases.jobs': 'Used by ',
+  'databases.unused': 'No job uses this group.',
+  'databases.member': 'Member',
+  'databases.address': 'Address',
+  'databases.role': 'Role',
+  'databases.action': 'Action',
+  'databases.primary': 'primary',
+  'databases.replica': 'replica',
 
   'changes.title': 'Changes',
   'changes.last': 'Recent changes',
@@ -284,6 +299,10 @@ export default {
   'act.undrain': 'Undrain',
   'ask.undrain': 'Let {name} accept tasks again?',
   'ask.undrain.effect': 'Tasks can be assigned to the peer immediately.',
+  'act.primary': 'Make primary',
+  'ask.primary': 'Switch {name} to {member}?',
+  'ask.primary.effect':
+    'All jobs that use the group reconnect to this member. Nothing is changed on the servers, so promote the member first. The switch is refused if the old primary still accepts writes, or if the new one lacks transactions.',
   'act.create': 'Submit',
   'ask.create': 'Submit {name}?',
   'ask.create.effect': 'The job starts immediately: it reads the source and writes to the target as planned.',

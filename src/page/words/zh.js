@@ -196,6 +196,7 @@ export default {
   'conflict.after': '源端变更后',
   'conflict.found': '目标端现值',
   'conflict.hint': '请先查明还有什么程序在写这张表，否则还会发生。然后手工修正该行并重试，或者：',
+  'conflict.hint.copy': '冲突发生在全量复制期间。请先查明还有什么程序在写这张表，删除或修正目标端的该行，然后重试。',
   'conflict.hidden': '只有操作员和管理员可以查看该行。',
 
   'peers.title': '节点',
@@ -212,6 +213,19 @@ export default {
   'peer.dead': '失联',
   'peer.left': '已离开',
   'peer.draining': '正在迁出',
+
+  'databases.title': '数据库',
+  'databases.heading': '数据库组',
+  'databases.lead': '使用数据库组的任务会连接该组的主库。',
+  'databases.none': '还没有数据库组。管理员可以用 `peer group set` 创建。',
+  'databases.jobs': '使用该组的任务：',
+  'databases.unused': '没有任务使用该组。',
+  'databases.member': '成员',
+  'databases.address': '地址',
+  'databases.role': '角色',
+  'databases.action': '操作',
+  'databases.primary': '主库',
+  'databases.replica': '从库',
 
   'changes.title': '变更记录',
   'changes.last': '最近变更',
@@ -276,6 +290,10 @@ export default {
   'act.undrain': '重新接受任务',
   'ask.undrain': '允许 {name} 重新接受任务？',
   'ask.undrain.effect': '它可以立即获得任务。',
+  'act.primary': '设为主库',
+  'ask.primary': '将 {name} 切换到 {member}？',
+  'ask.primary.effect':
+    '使用该组的所有任务会改连这个成员。此操作不会修改数据库服务器，请先将该成员提升为主库。如果原主库仍可写入，或新主库缺少事务，切换会被拒绝。',
   'act.create': '提交',
   'ask.create': '提交 {name}？',
   'ask.create.effect': '任务会立即启动，按计划读取源端并写入目标端。',

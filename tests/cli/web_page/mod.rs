@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
+use crate::support::servers::servers;
 use crate::support::wait::until;
 use browser::Browser;
 
@@ -123,6 +124,7 @@ fn every_view_fits_a_phone_in_chinese(cluster: &TestCluster, browser: &mut Brows
         ("#/", "1 个任务中有 1 个需要处理"),
         ("#/jobs", "延迟（近一小时）"),
         ("#/peers", "迁出任务"),
+        ("#/databases", "还没有数据库组"),
         ("#/changes", "提交了 page"),
         ("#/submit", "检查并生成计划"),
         ("#/jobs/page/edit", "放弃修改"),
@@ -311,4 +313,73 @@ fn a_viewer_signs_in_and_sees_only_the_shop(peer: &TestPeer, browser: &mut Brows
 
     peer.cli(&["token", "remove", "lena"]);
     assert!(!browser.shows("This token is not accepted").contains("shop-1"));
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn conflict_during_the_copy_shows_the_row_of_the_message() {
+    let cluster = TestCluster::builder("pagecopy")
+        .tables(&["t"])
+        .columns("id INT PRIMARY KEY, v VARCHAR(9) UNIQUE")
+        .one_peer()
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(9) UNIQUE)",
+        "INSERT INTO {}.t VALUES (8, 'one'), (9, 'two')",
+    ]);
+    let file = cluster.edited_file(&[("[sink]", "[sink]\nexisting_table = \"merge\"")]);
+    cluster.cli(&["submit", &file]);
+    cluster.await_state("paused");
+    let mut browser = Browser::start();
+    browser.open(&url(cluster.peers.any(), "#/jobs/pagecopy"));
+    browser.shows("The conflicting row");
+    let text = browser.shows("row id = 1 of");
+    assert!(text.contains("key (1)") && text.contains("1 more conflict"), "{text}");
+    for flaw in [", or:", "1 more conflicts", "`"] {
+        assert!(!text.contains(flaw), "{flaw}: {text}");
+    }
+
+    cluster.on_target(&["DELETE FROM {}.t"]);
+    browser.press("Try again");
+    browser.press("Try again");
+    cluster.await_equal(Duration::from_secs(60));
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn primary_of_a_database_group_is_switched_after_confirmation() {
+    let cluster = TestCluster::builder("pagegroup").tables(&["t"]).one_peer().build();
+    let port = servers().target.port;
+    let members = format!("m1=127.0.0.1:{port},m2=localhost:{port},gone=127.0.0.1:1");
+    cluster.cli(&["group", "set", "db", "--members", &members, "--primary", "m1"]);
+    accounts::grant_for_job_file(&["submit", &cluster.file()]);
+    let file = cluster.edited_file(&[(&format!("\"127.0.0.1\"\nport = {port}"), "\"group:db\"")]);
+    cluster.cli(&["submit", &file]);
+    cluster.await_state("streaming");
+    let primary = || cluster.cli(&["group", "list"])["groups"][0]["primary"].clone();
+    let mut browser = Browser::start();
+    browser.open(&url(cluster.peers.any(), ""));
+    browser.press("Databases");
+    browser.shows("pagegroup");
+
+    // The first button belongs to `gone`, which fails the peer's checks.
+    browser.press("Make primary");
+    browser.shows("Switch db to gone?");
+    browser.press("Make primary");
+    browser.shows("cannot use gone");
+    browser.press("Cancel");
+    browser.until("!document.querySelector('dialog')");
+
+    browser.evaluate("[...document.querySelectorAll('main button')].at(-1).click()");
+    browser.shows("peer group switch db m2");
+    assert_eq!(primary(), "m1");
+    browser.press("Make primary");
+    browser.until("/m2\\s+\\S+\\s+primary/.test(document.querySelector('main').innerText)");
+    assert_eq!(primary(), "m2");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.await_equal(Duration::from_secs(60));
+    browser.resize(390);
+    assert_eq!(browser.evaluate("document.documentElement.scrollWidth <= 390"), true);
 }
