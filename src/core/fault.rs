@@ -10,7 +10,7 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::core::error_code::ErrorCode;
-use crate::core::redactable::Redactable;
+use crate::core::redactable::{Redactable, redactable};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
@@ -37,6 +37,16 @@ impl Fault {
             found: found.into(),
             expected: expected.into(),
             fix: fix.into(),
+        }
+    }
+
+    /// Formats the fault on one line, without its code and fix.
+    pub(crate) fn one_line(&self) -> Redactable {
+        let Self { object, expected, .. } = self;
+        if expected.is_empty() {
+            redactable!("{object}: {}", self.found)
+        } else {
+            redactable!("{object}: found {}, expected {expected}", self.found)
         }
     }
 }

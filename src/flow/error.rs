@@ -219,7 +219,7 @@ impl FlowError {
         match self {
             Self::FirstStart(error) => error.message(),
             Self::Database(failure) => failure.message.clone(),
-            Self::Reported { peer, report } => redactable!("the source task at `{peer}` ended: {}", report.text),
+            Self::Reported { peer, report } => redactable!("{} (source task on `{peer}`)", report.text),
             Self::Refused(faults) => format_faults(faults),
             Self::Died(reason) => redactable!("the task died: {}", reason),
             other => other.to_string().into(),
@@ -275,7 +275,7 @@ impl FlowError {
     pub fn sink_report(&self, peer: &str, at: String) -> ErrorReport {
         let mut report = self.report(at);
         if self.is_local_secret_error() {
-            report.edit_text(|text| format!("the sink task at `{peer}` ended: {text}"));
+            report.edit_text(|text| format!("{text} (sink task on `{peer}`)"));
         }
         report
     }
@@ -298,10 +298,8 @@ impl FlowError {
         match self {
             Self::FirstStart(error) => error.summary(),
             Self::Database(failure) => failure.summary.clone(),
-            Self::Reported { peer, report } => {
-                Some(redactable!("the source task at `{peer}` ended: {}", report.summary.as_ref()?))
-            }
-            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(format_faults(&faults[0].clone().into())),
+            Self::Reported { peer, report } => Some(redactable!("{} (source task on `{peer}`)", report.summary.as_ref()?)),
+            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(faults[0].one_line()),
             _ => None,
         }
     }
@@ -326,14 +324,7 @@ impl FlowError {
 
 /// Formats all faults on one line.
 fn format_faults(faults: &Faults) -> Redactable {
-    joined(faults, |fault| {
-        let Fault { object, expected, .. } = fault;
-        if expected.is_empty() {
-            redactable!("{object}: {}", fault.found)
-        } else {
-            redactable!("{object}: found {}, expected {expected}", fault.found)
-        }
-    })
+    joined(faults, Fault::one_line)
 }
 
 fn joined(faults: &Faults, part: impl Fn(&Fault) -> Redactable) -> Redactable {
@@ -395,7 +386,7 @@ mod tests {
             }));
             error.sink_report("bj-2", String::new()).text.to_string()
         };
-        assert_eq!(text(ErrorCode::SecretMissing), "the sink task at `bj-2` ended: no login");
+        assert_eq!(text(ErrorCode::SecretMissing), "no login (sink task on `bj-2`)");
         assert_eq!(text(ErrorCode::LoginRefused), "no login");
     }
 

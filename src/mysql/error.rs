@@ -163,7 +163,7 @@ pub enum Error {
     /// The target holds the progress of a different job with the same name.
     #[error("{text}")]
     ForeignProgress {
-        /// Message that says which job owns the progress, since when, and what to do.
+        /// Message that says which job owns the progress, and since when.
         text: String,
     },
     /// The binlog contains something that this version must not apply. Nothing of the transaction was committed; an operator must
@@ -225,7 +225,7 @@ pub enum Error {
     },
     /// The job must wait for another session's work to end; nothing is wrong with the job. The condition is checked again until
     /// it clears.
-    #[error("waiting for {found}; expected {expected}; to do: {fix}")]
+    #[error("waiting for {found}; expected {expected}")]
     Waiting {
         object: String,
         found: String,
@@ -625,6 +625,7 @@ fn transaction_suffix(gtid: &str, others: u64) -> String {
     };
     match others {
         0 => of,
+        1 => format!("{of}, which has 1 more conflict"),
         others => format!("{of}, which has {others} more conflicts"),
     }
 }

@@ -314,3 +314,73 @@ fn wrong_password_fails_immediately_with_a_hint() {
         status["state"] == "streaming"
     });
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn refused_connection_limits_the_writers_only_for_a_while() {
+    let (mut cluster, user) = cluster_with_account("writers", 1);
+    cluster.job.extra = "[apply]\ngroup_transactions = 1\n".into();
+    let allow = |cluster: &TestCluster, connections: u32| {
+        cluster.on_target(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS {connections}")]);
+    };
+    allow(&cluster, 100);
+    submit(&cluster, &user, &[], str::to_owned);
+    cluster.await_status("caught up", |status| status["caught_up"] == true);
+    // While the table is locked, each transaction occupies a connection of its own.
+    let insert = || cluster.on_source(&["INSERT INTO {}.t SELECT MAX(id) + 1 FROM {}.t"]);
+
+    allow(&cluster, 4);
+    let lock = cluster.lock_on_target("t");
+    let limited = cluster.await_status("the limit is reported", |_| {
+        insert();
+        cluster
+            .peers
+            .peer("bj-1")
+            .log()
+            .contains("the target limits the job's connections")
+    });
+    drop(lock);
+    let screen = until("the screen shows the limit", LIMIT, || {
+        let text = String::from_utf8(cluster.peers.any().cli(&["status", "writers"]).stdout).unwrap();
+        text.contains("writers   limited to 1 ").then_some(text)
+    });
+    println!("{screen}");
+
+    allow(&cluster, 100);
+    cluster.await_equal(LIMIT);
+    cluster.await_status("the limit has expired", |status| status["connection_limit"].is_null());
+    let lock = cluster.lock_on_target("t");
+    let sessions = format!("SELECT COUNT(*) FROM {}.session", cluster.schema.meta);
+    until("the job uses more connections than before", LIMIT, || {
+        insert();
+        (cluster.target_number(&sessions) > 4).then_some(())
+    });
+    drop(lock);
+    cluster.await_equal(LIMIT);
+    assert_eq!(cluster.status()["sink"]["epoch"], limited["sink"]["epoch"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn downtime_counts_from_the_last_outage_of_a_recurring_error() {
+    let (mut cluster, user) = cluster_with_account("downtime", 1);
+    cluster.job.extra = "[restart]\nattempts = 40\ndelay = \"300 ms\"\nmax_delay = \"1 s\"\n".into();
+    submit(&cluster, &user, &[], str::to_owned);
+    cluster.await_state("streaming");
+    let downtime_s = |status: &Value| {
+        let (_, since) = status["headline"].as_str()?.split_once("has not been running since ")?;
+        since.split_once('(')?.1.split_once(" s)")?.0.parse::<u64>().ok()
+    };
+    let outage = |seconds: u64| {
+        cluster.on_target(&[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]);
+        let began = std::time::Instant::now();
+        cluster.job_command("restart");
+        let status = cluster.await_status("the job is down", |status| downtime_s(status) >= Some(seconds));
+        assert!(downtime_s(&status) <= Some(began.elapsed().as_secs() + 5), "{status:#}");
+        cluster.on_target(&[&format!("ALTER USER '{user}'@'%' ACCOUNT UNLOCK")]);
+        cluster.job_command("restart");
+        cluster.await_status("caught up", |status| status["caught_up"] == true);
+    };
+    outage(10);
+    outage(0);
+}

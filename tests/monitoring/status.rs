@@ -210,6 +210,40 @@ fn resubmitted_job_does_not_inherit_old_errors() {
     assert!(history["errors"].is_null(), "{history:#}");
 }
 
+/// Returns the screen of `peer status JOB`, with its wrapped lines joined.
+fn screen(cluster: &TestCluster) -> String {
+    let text = String::from_utf8(cluster.peers.any().cli(&["status", &cluster.job.name]).stdout).unwrap();
+    println!("{text}");
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn failure_is_shown_as_one_sentence_one_detail_and_one_fix() {
+    let cluster = TestCluster::streaming("once", &["t"]);
+    cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
+    cluster.await_state("failed");
+    let screen = screen(&cluster);
+    for part in ["as a statement", "peer skip"] {
+        assert_eq!(screen.matches(part).count(), 1, "{part}: {screen}");
+    }
+    assert!(
+        screen.contains(" UTC: a source transaction cannot be replicated. detail transaction "),
+        "{screen}"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn status_of_an_unplaced_job_does_not_advise_running_status() {
+    let mut cluster = TestCluster::builder("nowhere").tables(&["t"]).one_peer().build();
+    cluster.job.sink_site = Some("nowhere");
+    cluster.submit_unchecked();
+    cluster.await_state("unplaced");
+    let screen = screen(&cluster);
+    assert!(!screen.contains("peer status") && screen.contains(" fix "), "{screen}");
+}
+
 #[test]
 #[ignore = "starts real peers"]
 fn forgotten_peer_can_rejoin() {

@@ -326,7 +326,7 @@ async fn only_fatal_source_errors_stop_the_job() {
                 status
                     .reason
                     .as_ref()
-                    .is_some_and(|reason| reason.starts_with("the source on source failed: "))
+                    .is_some_and(|reason| reason.starts_with("no (source task on `"))
             };
             harness.until("the status says what failed", why).await;
         }

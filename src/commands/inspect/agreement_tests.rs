@@ -32,13 +32,13 @@ fn status_jobs_and_alerts_agree() {
         (
             json!({"holds": ["conflict", "pause"]}),
             "conflict",
-            "peer conflicts",
+            "conflicting row",
             vec![Conflict],
         ),
         (
             json!({"holds": ["pause", "ddl"]}),
             "schema_change",
-            "apply the schema change",
+            "waiting for approval",
             vec![Held],
         ),
         (json!({"holds": ["failed"]}), "failed", "has failed", vec![Failed]),

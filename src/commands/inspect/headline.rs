@@ -1,26 +1,47 @@
-//! The first sentence of `status`: what the job is doing, since when, why, and what to do.
+//! The first sentence of `status`: what the job is doing, since when, and why.
 //!
 //! The sentence combines the result of `core::health` with details from the status. It is written for an operator who was woken
 //! by an alert, so it uses the names from the job file and avoids our internal terms.
 
-use crate::commands::inspect::status::{FailureView, StatusView};
-use crate::commands::text::{count, duration_ms};
+use crate::commands::inspect::explain::title;
+use crate::commands::inspect::problem::Problem;
+use crate::commands::inspect::status::StatusView;
+use crate::commands::text::count;
 use crate::commands::time_format::{clock_time, since, span};
 use crate::core::health::evaluation::{ComparisonState, JobSituation};
 use crate::core::health::summary::JobPhase;
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};
 use crate::core::stream::lag::BEHIND_MS;
-use crate::core::wall_time::rfc3339;
+use crate::core::wall_time::{parse_rfc3339, rfc3339};
 
-/// Returns a sentence about the job's state, followed by the recommended action if there is one.
-/// `now` is the wall clock of the peer that answers.
+/// Returns the summary and the detail and fix of the job's problem as one paragraph.
 pub(crate) fn headline(view: &StatusView, now: &str) -> String {
+    let mut text = summary(view, now);
+    if let Some(Problem { detail, fix, .. }) = Problem::find(view) {
+        for (label, part) in [("Detail", detail), ("Fix", fix)] {
+            if !part.is_empty() {
+                text.push_str(&format!(" {label}: {}.", part.trim_end_matches('.')));
+            }
+        }
+    }
+    text
+}
+
+/// Returns a sentence about the job's state, followed by any warnings. It names a [`Problem`], but leaves out its detail and fix.
+/// `now` is the wall clock of the peer that answers.
+pub(crate) fn summary(view: &StatusView, now: &str) -> String {
     let name = &view.name;
     let (state, advice) = situation(view, now);
+    let (cause, advice) = match Problem::find(view) {
+        Some(problem) => (problem.code.and_then(title).map(str::to_owned), advice),
+        None if view.state.has_started() && !view.health.caught_up => blocker(view).unzip(),
+        None => (None, advice),
+    };
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     let sentences = [
-        Some(format!("{name} {}.", label_addresses(view, state))),
-        Some(advice).filter(|advice| !advice.is_empty()),
+        Some(format!("{name} {state}{cause}.")),
+        advice,
         match view.health.comparison {
             Some(ComparisonState::Differs) => Some(format!("Source and target differ: see `peer verify {name}`.")),
             Some(ComparisonState::Incomplete) => Some(format!("Some tables could not be compared: see `peer verify {name}`.")),
@@ -37,40 +58,34 @@ pub(crate) fn headline(view: &StatusView, now: &str) -> String {
     sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// Returns a description of what the job is doing, and the recommended action.
-fn situation(view: &StatusView, now: &str) -> (String, String) {
+/// Returns a description of what the job is doing, and what to do next if an operator has held it.
+fn situation(view: &StatusView, now: &str) -> (String, Option<String>) {
     let name = &view.name;
     match (view.health.situation, &view.switched_to) {
-        (JobSituation::Unplaced, _) => (
-            format!("is waiting for an eligible peer: {}", reason(view)),
-            format!("`peer status {name}` shows why each peer cannot run it."),
-        ),
-        (JobSituation::Conflict, _) => (auto_paused(view, now), format!("Run `peer conflicts {name}`.")),
-        (JobSituation::SchemaChange, _) => (
-            auto_paused(view, now),
-            format!("Run `peer resume {name}` to apply the schema change to the target."),
-        ),
+        (JobSituation::Unplaced, _) => ("is waiting for an eligible peer".to_owned(), None),
+        (JobSituation::Conflict | JobSituation::SchemaChange, _) => (held_since(view, now), None),
         (JobSituation::Stopped, Some(primary)) => (
             format!("was switched to {primary}"),
-            format!("Do not resume it; `peer switch {name} --show` names the failback job."),
+            Some(format!(
+                "Do not resume it; `peer switch {name} --show` names the failback job."
+            )),
         ),
         (JobSituation::Stopped, None) => (
             held_by_operator(view, &HoldKind::Stop, now),
-            format!("It stays stopped until you run `peer resume {name}`, which continues from where it stopped."),
+            Some(format!(
+                "It stays stopped until you run `peer resume {name}`, which continues from where it stopped."
+            )),
         ),
         (JobSituation::Paused, _) => (
             held_by_operator(view, &HoldKind::Pause, now),
-            format!("Run `peer resume {name}` to continue from where it stopped."),
+            Some(format!("Run `peer resume {name}` to continue from where it stopped.")),
         ),
-        (JobSituation::Held, _) => (
-            format!("is not running: {}", reason(view)),
-            format!("`peer history {name}` shows the versions; submit the correct version with --update."),
-        ),
-        (JobSituation::Failed, _) => failed(view, now),
-        (JobSituation::Done, _) => ("is done: all of its tables are copied".to_owned(), String::new()),
-        _ if view.state.follows_source() => streaming(view),
-        _ if view.state == JobPhase::Copying => copying(view),
-        _ => starting(view, now),
+        (JobSituation::Held, _) => ("is on hold".to_owned(), None),
+        (JobSituation::Failed, _) => (failed(view, now), None),
+        (JobSituation::Done, _) => ("is done: all of its tables are copied".to_owned(), None),
+        _ if view.state.follows_source() => (streaming(view), None),
+        _ if view.state == JobPhase::Copying => (copying(view), None),
+        _ => (starting(view, now), None),
     }
 }
 
@@ -85,46 +100,31 @@ fn purge_warning(time_left_ms: u64) -> String {
     }
 }
 
-/// Replaces server addresses in an error text with "the source" or "the target". The status shows both addresses below the
-/// headline.
-fn label_addresses(view: &StatusView, text: String) -> String {
-    let sides = [(&view.source.endpoint, "the source"), (&view.sink.endpoint, "the target")];
-    sides.into_iter().fold(text, |text, (endpoint, side)| match endpoint {
-        Some(endpoint) => text
-            .replace(&format!("the database at `{endpoint}`"), side)
-            .replace(&format!("`{endpoint}`"), side),
-        None => text,
-    })
-}
-
-fn reason(view: &StatusView) -> &str {
-    view.reason.as_deref().unwrap_or("this peer does not know the reason")
-}
-
-fn starting(view: &StatusView, now: &str) -> (String, String) {
-    if let Some(retry) = view.retries.first() {
-        let error = &retry.error;
-        let next = match retry.next_in_ms {
-            0 => "retrying now".to_owned(),
-            ms => format!("retrying in {}", duration_ms(ms)),
+fn starting(view: &StatusView, now: &str) -> String {
+    if !view.retries.is_empty() {
+        return match stopped_at_ms(view, now) {
+            Some(at_ms) => format!("has not been running since {}", since(&rfc3339(at_ms), now)),
+            None => "is not running".to_owned(),
         };
-        // Prefer the matching entry in `view.errors`, which records when the error first occurred.
-        let known = view.errors.iter().find(|known| known.text == error.text).unwrap_or(error);
-        let since = since(known.since(), now);
-        return (
-            format!("has not been running since {since}: {}; {next}", error.text),
-            sentence(&error.fix),
-        );
     }
     let work = view.sink.now.as_ref().map(|work| &*work.what);
-    match (work.or(view.source.now.as_deref()), &view.reason) {
-        (Some(now), _) => (format!("is starting: {now}"), String::new()),
-        (None, Some(reason)) => (format!("is starting: {reason}"), String::new()),
-        (None, None) => ("is starting".to_owned(), String::new()),
+    match work.or(view.source.now.as_deref()).or(view.reason.as_deref()) {
+        Some(what) if view.sink.reason_code.is_none() => format!("is starting: {what}"),
+        _ => "is starting".to_owned(),
     }
 }
 
-fn copying(view: &StatusView) -> (String, String) {
+/// Returns when the job stopped running. The time of an error says nothing about that, because the same error may also have
+/// caused an earlier outage.
+fn stopped_at_ms(view: &StatusView, now: &str) -> Option<u64> {
+    let is_stall = matches!(view.health.situation, JobSituation::Starting | JobSituation::Stuck);
+    let stalled_at_ms = view.health.since_ms.filter(|_| is_stall)?;
+    // The timeline misses a run that falls between two samples, but the lag does not.
+    let current_at_ms = parse_rfc3339(now)?.saturating_sub(view.lag_ms.unwrap_or(u64::MAX));
+    Some(stalled_at_ms.max(current_at_ms))
+}
+
+fn copying(view: &StatusView) -> String {
     let copy = &view.copy;
     let done = copy.tables_done.unwrap_or(0);
     let tables = copy.tables.unwrap_or(0);
@@ -136,7 +136,7 @@ fn copying(view: &StatusView) -> (String, String) {
         .eta_ms
         .filter(|ms| *ms > 0)
         .map(|ms| format!(", about {} left", span(ms)));
-    let state = if copy.tables.is_none() {
+    if copy.tables.is_none() {
         "is copying".to_owned()
     } else {
         format!(
@@ -144,42 +144,23 @@ fn copying(view: &StatusView) -> (String, String) {
             count(copy.rows.unwrap_or(0)),
             left.unwrap_or_default()
         )
-    };
-    match recurring_error(view).or_else(|| blocker(view)) {
-        Some((why, advice)) => (format!("{state}; {why}"), advice),
-        None => (state, String::new()),
     }
 }
 
-fn streaming(view: &StatusView) -> (String, String) {
+fn streaming(view: &StatusView) -> String {
     if view.health.caught_up {
-        return ("is streaming and up to date".to_owned(), String::new());
+        return "is streaming and up to date".to_owned();
     }
     let verb = if view.state == JobPhase::Stalled || view.health.situation == JobSituation::Stuck {
         "is stalled"
     } else {
         "is streaming"
     };
-    let state = match view.lag_ms {
+    match view.lag_ms {
         None => format!("{verb}, with an unknown lag"),
         Some(0..BEHIND_MS) => format!("{verb}, less than {} behind", span(BEHIND_MS)),
         Some(lag_ms) => format!("{verb}, {} behind", span(lag_ms)),
-    };
-    match recurring_error(view).or_else(|| blocker(view)) {
-        Some((why, advice)) => (format!("{state}: {why}"), advice),
-        None => (state, String::new()),
     }
-}
-
-/// Returns the recurring error of a job that should be running, and the suggested fix.
-fn recurring_error(view: &StatusView) -> Option<(String, String)> {
-    let retried = view.retries.first().map(|retry| &retry.error);
-    let (why, known) = match (&view.reason, view.sink.reason_code) {
-        (Some(reason), Some(code)) => (reason, view.errors.iter().find(|error| error.code == code)),
-        (Some(reason), None) => (reason, retried),
-        (None, _) => (&view.errors.first()?.text, view.errors.first()),
-    };
-    Some((why.to_string(), known.map(|error| sentence(&error.fix)).unwrap_or_default()))
 }
 
 /// Returns what blocks a running job, and the recommended action.
@@ -230,14 +211,6 @@ fn held_since(view: &StatusView, now: &str) -> String {
     format!("has been {}{}", view.state.as_str(), since.unwrap_or_default())
 }
 
-fn auto_paused(view: &StatusView, now: &str) -> String {
-    let why = view
-        .failure
-        .as_ref()
-        .map_or(reason(view), |failure| failure.error.brief().as_str());
-    format!("{}: {why}", held_since(view, now))
-}
-
 fn held_by_operator(view: &StatusView, kind: &HoldKind, now: &str) -> String {
     let hold = view
         .holds
@@ -257,40 +230,21 @@ fn held_by_operator(view: &StatusView, kind: &HoldKind, now: &str) -> String {
     )
 }
 
-fn failed(view: &StatusView, now: &str) -> (String, String) {
+fn failed(view: &StatusView, now: &str) -> String {
     match &view.failure {
-        Some(FailureView { error, .. }) => (
-            format!("failed at {}: {}", clock_time(&error.at, now), error.text),
-            sentence(&error.fix),
-        ),
-        None => (
-            format!("has failed: {}", reason(view)),
-            format!("Fix the cause, then run `peer restart {}`.", view.name),
-        ),
-    }
-}
-
-/// Formats a fix as a sentence, with a capital letter and a full stop. An empty fix stays empty.
-fn sentence(fix: &str) -> String {
-    let fix = fix.trim().trim_end_matches('.');
-    let mut letters = fix.chars();
-    match letters.next() {
-        None => String::new(),
-        // Do not capitalize a script name, so that the command can still be pasted.
-        Some(_) if fix.split(' ').next().is_some_and(|word| word.ends_with(".sh")) => format!("{fix}."),
-        Some(first) => format!("{}{}.", first.to_uppercase(), letters.as_str()),
+        Some(failure) => format!("failed at {}", clock_time(&failure.error.at, now)),
+        None => "has failed".to_owned(),
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::commands::inspect::status::HoldView;
+    use crate::commands::inspect::status::{FailureView, HoldView};
     use crate::core::error_code::ErrorCode;
     use crate::core::health::summary::Desired;
     use crate::core::job::status::{ErrorRepetition, ErrorReport, LockHolder};
     use crate::core::job::task_report::RetryReport;
-    use crate::core::wall_time::parse_rfc3339;
 
     const NOW: &str = "2026-12-23T14:07:30.000Z";
 
@@ -354,14 +308,13 @@ pub(crate) mod tests {
     fn conflict_names_the_row_and_the_command() {
         let text =
             "row id = 17 of shop.orders is missing on the target, so the source's update cannot be applied, in transaction u:7";
-        let conflict = ErrorReport {
-            summary: Some("row id = 17 of shop.orders is missing on the target".into()),
-            ..error(ErrorCode::RowConflict, text, "")
-        };
+        let conflict = error(ErrorCode::RowConflict, text, "run `peer conflicts orders`");
         assert_eq!(
             headline(&paused(Some(conflict), "pause"), NOW),
-            "orders has been paused since 14:02 UTC (5 min): row id = 17 of shop.orders is missing on the target. \
-             Run `peer conflicts orders`."
+            format!(
+                "orders has been paused since 14:02 UTC (5 min): conflicting row on the target. Detail: {text}. \
+                 Fix: run `peer conflicts orders`."
+            )
         );
     }
 
@@ -376,7 +329,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn start_failure_shows_time_and_fix() {
+    fn start_failure_counts_from_the_last_run_and_shows_the_fix() {
         let mut error = error(ErrorCode::LoginRefused, "access denied", "check the password");
         error.text = "`10.0.0.2:3306` answered access denied".into();
         error.repeated = Some(ErrorRepetition {
@@ -388,11 +341,14 @@ pub(crate) mod tests {
             ..view(JobPhase::Starting)
         };
         view.sink.endpoint = Some("10.0.0.2:3306".into());
+        view.health.since_ms = parse_rfc3339("2026-12-23T14:02:00.000Z");
         assert_eq!(
             headline(&view, NOW),
-            "orders has not been running since 13:00 UTC (67 min): the target answered access denied; retrying in 2.5 s. \
-             Check the password."
+            "orders has not been running since 14:02 UTC (5 min): the database rejected the login. \
+             Detail: the target answered access denied. Fix: check the password."
         );
+        view.lag_ms = Some(25_000);
+        assert!(headline(&view, NOW).contains("since 14:07 UTC (25 s)"));
     }
 
     #[test]
@@ -426,7 +382,7 @@ pub(crate) mod tests {
              been idle in a transaction for 5 min. Let that session end its transaction, or run `KILL 123` on the target."
         );
         late.health.situation = JobSituation::Stuck;
-        late.reason = Some("the target failed: the table is full".into());
+        late.reason = Some("the table is full".into());
         late.sink.reason_code = Some(ErrorCode::StatementRefused);
         late.errors = vec![error(
             ErrorCode::StatementRefused,
@@ -435,7 +391,7 @@ pub(crate) mod tests {
         )];
         assert_eq!(
             headline(&late, NOW),
-            "orders is stalled, 39 s behind: the target failed: the table is full. Make room on the disk."
+            "orders is stalled, 39 s behind: the server returned an error. Detail: the table is full. Fix: make room on the disk."
         );
         late.health.caught_up = true;
         assert_eq!(headline(&late, NOW), "orders is streaming and up to date.");

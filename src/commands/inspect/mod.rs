@@ -8,6 +8,7 @@ pub mod history;
 pub mod jobs;
 pub mod members;
 pub(crate) mod overview;
+mod problem;
 pub(crate) mod series;
 pub mod show;
 pub mod status;

@@ -16,13 +16,14 @@ use crate::commands::PeerCommand;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::inspect::headline::headline;
+use crate::commands::inspect::headline::{headline, summary};
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::live_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
 use crate::commands::text::non_empty;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
+use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
 use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
 use crate::core::error_code::ErrorCode;
@@ -93,9 +94,12 @@ impl PeerCommand for Status {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusView {
-    /// A summary in one or two sentences: what the job is doing, since when, why, and the recommended action.
+    /// One paragraph: what the job is doing, since when, why, and the recommended action.
     #[serde(default)]
     pub headline: Redactable,
+    /// The headline without the detail and fix of a failure.
+    #[serde(default, skip_serializing_if = "str::is_empty")]
+    pub summary: Redactable,
     pub name: String,
     pub state: JobPhase,
     pub desired: Desired,
@@ -124,6 +128,9 @@ pub struct StatusView {
     /// Number and size of the target transactions in the last minute, excluding the copy; absent if there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<RecentCommits>,
+    /// The limit on parallel connections after the target refused one; absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<ConnectionLimit>,
     /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub row_by_row: Vec<RowByRowView>,
@@ -286,7 +293,9 @@ impl StatusView {
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
-        view.headline = Redactable::describing(&view, |view| headline(view, &rfc3339(now_ms)));
+        let now = rfc3339(now_ms);
+        view.headline = Redactable::describing(&view, |view| headline(view, &now));
+        view.summary = Redactable::describing(&view, |view| summary(view, &now));
         view
     }
 
@@ -329,6 +338,7 @@ impl StatusView {
         self.prepared.clone_from(&sink.prepared);
         self.transaction.clone_from(&sink.transaction);
         self.commits = sink.commits;
+        self.connection_limit = sink.connection_limit;
         self.row_by_row = sink.row_by_row.iter().map(RowByRowView::new).collect();
         self.verification.clone_from(&sink.verification);
         self.copy = CopyView {
@@ -628,10 +638,17 @@ fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
         let note = if note.is_empty() { String::new() } else { format!(": {note}") };
         format!("{what} (version {version}){note}")
     };
+    // The note of the current failure would repeat its error.
+    let is_current = |entry: &HistoryEntry| {
+        let mut failures = seen.record.holds.values().filter(|hold| hold.kind == HoldKind::Failed);
+        failures.any(|hold| hold.at == entry.at && hold.kind.as_str() == entry.what)
+    };
     let view = |entry: &HistoryEntry| HistoryView {
         at: Some(entry.at.clone()),
         peer: Some(entry.author.clone()),
-        event: entry.note.map(|note| event(&entry.what, entry.version, note)),
+        event: entry
+            .note
+            .map(|note| event(&entry.what, entry.version, if is_current(entry) { "" } else { note })),
     };
     seen.record.history.iter().map(view).collect()
 }

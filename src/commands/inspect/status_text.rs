@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use crate::commands::ResponseText;
 use crate::commands::inspect::history::ConcurrentView;
-use crate::commands::inspect::status::{CopyView, PositionView, StatusView, TotalsView};
+use crate::commands::inspect::problem::Problem;
+use crate::commands::inspect::status::{CopyView, FailureView, PositionView, StatusView, TotalsView};
 use crate::commands::placement::{PlacementSummaryView, placement_text};
 use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, table, wrapped, write_field, write_wrapped,
@@ -27,13 +28,8 @@ impl ResponseText for StatusView {
 fn render_status(view: &StatusView, width: u16) -> String {
     let mut text = String::new();
     let line = &mut text;
-    if !view.headline.is_empty() {
-        for row in wrapped(&view.headline, usize::from(width)) {
-            line.push_str(&row);
-            line.push('\n');
-        }
-        line.push('\n');
-    }
+    let problem = Problem::find(view).filter(|_| !view.summary.is_empty());
+    write_summary(line, view, problem.as_ref(), width);
     write_field(line, "job", &format!("{}, version {}", view.name, view.version));
     write_field(line, "state", &state(view));
     write_source(line, view, width);
@@ -42,7 +38,8 @@ fn render_status(view: &StatusView, width: u16) -> String {
     if let Some(slowest) = view.stages.and_then(|stages| stages.slowest) {
         write_field(line, "slowest", slowest.text());
     }
-    write_errors(line, view, width);
+    write_errors(line, view, problem.as_ref(), width);
+    write_holds(line, view, width);
     if let Some(prepared) = &view.prepared {
         write_wrapped(line, "prepared", &format_prepared(prepared), width);
     }
@@ -79,6 +76,20 @@ fn render_status(view: &StatusView, width: u16) -> String {
         line.push_str(&placement_text(&view.placement, &view.placement_summary, width));
     }
     text
+}
+
+fn write_summary(line: &mut String, view: &StatusView, problem: Option<&Problem<'_>>, width: u16) {
+    if view.summary.is_empty() {
+        return;
+    }
+    let _ = writeln!(line, "{}", wrapped(&view.summary, usize::from(width)).join("\n"));
+    if let Some(problem) = problem {
+        write_wrapped(line, "detail", &problem.detail, width);
+        if !problem.fix.is_empty() {
+            write_wrapped(line, "fix", &problem.fix, width);
+        }
+    }
+    line.push('\n');
 }
 
 /// Returns whether the job may be waiting for an eligible peer.
@@ -135,6 +146,15 @@ fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     if let Some(work) = &sink.now {
         write_wrapped(line, "  now", &format!("{}, for {}", work.what, span(work.for_ms)), width);
     }
+    if let Some(limit) = view.connection_limit {
+        let words = format!(
+            "limited to {} because the target refused a connection; trying more in {}. If this recurs, raise max_connections \
+             or the account's MAX_USER_CONNECTIONS",
+            limit.connections,
+            span(limit.retry_in_ms)
+        );
+        write_wrapped(line, "writers", &words, width);
+    }
     let Some(wait) = &sink.waits_for else { return };
     let words = match &wait.holder {
         Some(holder) => format!(
@@ -154,34 +174,47 @@ fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     write_wrapped(line, "  waits", &words, width);
 }
 
-/// Appends the pending retries and the current errors, each error only once.
-fn write_errors(line: &mut String, view: &StatusView, width: u16) {
-    let mut shown_errors: Vec<&str> = Vec::new();
-    if let Some(failure) = &view.failure {
-        let of = if failure.moves > 0 {
-            format!(" after {}", plural(failure.moves.into(), "move"))
-        } else {
-            String::new()
-        };
-        let place = format!("version {} on {} at {}{of}", failure.version, failure.peer, failure.error.at);
-        write_error(line, &failure.error, &place, width);
-        shown_errors.push(&failure.error.text);
-    }
+/// Appends the pending retries and the current errors. No message or fix is repeated, including those of `problem`.
+fn write_errors(line: &mut String, view: &StatusView, problem: Option<&Problem<'_>>, width: u16) {
     for retry in &view.retries {
         write_wrapped(line, "retry", &format_retry(retry), width);
     }
-    for error in view.retries.iter().map(|retry| &retry.error) {
-        if !shown_errors.contains(&&*error.text) {
-            // Prefer the matching entry in `view.errors`, which records how often the error occurred.
-            let known = view.errors.iter().find(|known| known.text == error.text).unwrap_or(error);
-            write_error(line, known, &occurrences(known), width);
-            shown_errors.push(&error.text);
+    let failed = view.failure.iter().map(|failure| &failure.error);
+    let retried = view.retries.iter().map(|retry| &retry.error);
+    let mut shown: Vec<&ErrorReport> = Vec::new();
+    let mut fixes: Vec<&str> = problem.iter().map(|problem| problem.fix.as_str()).collect();
+    for error in failed.chain(retried).chain(&view.errors) {
+        if shown.iter().any(|other| other.is_same(error)) {
+            continue;
         }
-    }
-    for error in &view.errors {
-        if !shown_errors.contains(&&*error.text) {
-            write_error(line, error, &occurrences(error), width);
-            shown_errors.push(&error.text);
+        shown.push(error);
+        // The matching entry in `view.errors` also has the faults, and records how often the error occurred.
+        let known = view.errors.iter().find(|known| known.is_same(error)).unwrap_or(error);
+        let note = match &view.failure {
+            Some(failure) if failure.error.is_same(error) => format_failure(failure),
+            _ => occurrences(known),
+        };
+        let mut parts = match known.faults.len() {
+            0 | 1 => vec![(error.code, error.text.clone(), &error.fix)],
+            _ => known
+                .faults
+                .iter()
+                .map(|fault| (fault.code, fault.one_line(), &fault.fix))
+                .collect(),
+        };
+        if problem
+            .and_then(|problem| problem.error)
+            .is_some_and(|explained| explained.is_same(error))
+        {
+            write_wrapped(line, "error", &format!("{} ({note})", error.code), width);
+            parts.remove(0);
+        }
+        for (code, text, fix) in parts {
+            write_wrapped(line, "error", &format!("{code} {text} ({note})"), width);
+            if !fix.is_empty() && !fixes.contains(&fix.as_str()) {
+                write_wrapped(line, "  fix", fix, width);
+                fixes.push(fix);
+            }
         }
     }
     if let Some(newest) = view.solved_errors.first() {
@@ -194,6 +227,9 @@ fn write_errors(line: &mut String, view: &StatusView, width: u16) {
         );
         write_wrapped(line, "solved", &words, width);
     }
+}
+
+fn write_holds(line: &mut String, view: &StatusView, width: u16) {
     // If a failure is shown, omit the holds that the job added itself, because they repeat that error.
     for hold in view.holds.iter().filter(|hold| hold.is_manual || view.failure.is_none()) {
         let by = hold.by.as_deref().map(|by| format!(" by {by}")).unwrap_or_default();
@@ -203,11 +239,16 @@ fn write_errors(line: &mut String, view: &StatusView, width: u16) {
     }
 }
 
-fn write_error(line: &mut String, error: &ErrorReport, note: &str, width: u16) {
-    write_wrapped(line, "error", &format!("{} {} ({note})", error.code, error.text), width);
-    if !error.fix.is_empty() {
-        write_wrapped(line, "  fix", &error.fix, width);
-    }
+/// Formats where and when a job failed.
+fn format_failure(failure: &FailureView) -> String {
+    let moves = match failure.moves {
+        0 => String::new(),
+        moves => format!(" after {}", plural(moves.into(), "move")),
+    };
+    format!(
+        "version {} on {} at {}{moves}",
+        failure.version, failure.peer, failure.error.at
+    )
 }
 
 /// Formats when and how often an error occurred.
@@ -481,9 +522,11 @@ mod tests {
     use crate::core::apply::commit_sizes::RecentCommits;
     use crate::core::apply::row_by_row::{Reason, RowByRow};
     use crate::core::error_code::ErrorCode;
+    use crate::core::fault::{Fault, Faults};
     use crate::core::health::summary::Desired;
     use crate::core::job::status::{CopySuspension, LargeTransaction, SinkStatus};
     use crate::core::verify::continuous::PassResult;
+    use crate::flow::error::FlowError;
 
     #[test]
     fn count_of_one_is_singular() {
@@ -575,6 +618,7 @@ mod tests {
         view.state = JobPhase::Starting;
         view.retries = vec![retry(error.clone(), 0)];
         view.errors = vec![error.clone()];
+        view.summary = "orders is not running.".into();
         let text = view.text(200);
         assert_eq!(
             (
@@ -592,6 +636,28 @@ mod tests {
         };
         let text = healthy.text(200);
         assert!(text.contains("6 earlier errors") && !text.contains("access denied"), "{text}");
+    }
+
+    #[test]
+    fn each_fault_of_a_refusal_has_its_own_line_and_fix() {
+        let fault = |name: &str| Fault::new(ErrorCode::GtidMode, name, "OFF", "ON", format!("SET {name} = ON"));
+        let refusal = FlowError::Refused(Faults(vec![fault("a"), fault("b")])).report("t".into());
+        let view = StatusView {
+            summary: "orders is not running.".into(),
+            state: JobPhase::Starting,
+            retries: vec![retry(refusal.clone(), 0)],
+            errors: vec![refusal],
+            ..StatusView::unmeasured("orders", 1, 1, Desired::Run)
+        };
+        let text = view.text(200);
+        for part in [
+            "detail    a: found OFF, expected ON (the first of 2 problems)\n",
+            "fix       SET a = ON\n",
+            "b: found OFF",
+            "SET b = ON",
+        ] {
+            assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
+        }
     }
 
     #[test]

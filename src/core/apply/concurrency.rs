@@ -79,7 +79,11 @@ impl Concurrency {
         self.limit.min(self.max)
     }
 
+    /// Sets the upper bound. If it rises, the limit starts from at least the initial value again.
     pub(crate) fn set_max(&mut self, max: usize) {
+        if max > self.max && self.limit < INITIAL {
+            (self.limit, self.period, self.trial) = (INITIAL, None, None);
+        }
         self.max = max.max(1);
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod commit_sizes;
 pub(crate) mod concurrency;
 pub(crate) mod concurrent;
 pub mod conflict;
+pub(crate) mod connection_limit;
 pub(crate) mod dependencies;
 pub mod group;
 pub(crate) mod net_effect;

@@ -175,6 +175,7 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
         since_ms: match situation {
             JobSituation::Late => timeline.lagging_duration(context.now).map(|time| context.wall_ms_ago(time)),
             JobSituation::Stuck | JobSituation::Unplaced => stalled_for.map(|time| context.wall_ms_ago(time)),
+            JobSituation::Starting if job.is_retrying => stalled_for.map(|time| context.wall_ms_ago(time)),
             _ => job.hold().and_then(|hold| parse_rfc3339(&hold.at)),
         },
         caught_up: job.phase == JobPhase::Streaming && stall.is_none() && job.running().is_some_and(|brief| brief.is_caught_up),

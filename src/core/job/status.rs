@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::commit_sizes::RecentCommits;
+use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::row_by_row::RowByRow;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -130,6 +131,9 @@ pub struct SinkStatus {
     /// were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<RecentCommits>,
+    /// The limit on parallel connections after the target refused one; `None` if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<ConnectionLimit>,
     /// Why the copy is waiting; `None` if it is not waiting or no copy is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_held: Option<CopySuspension>,
@@ -357,6 +361,11 @@ impl ErrorReport {
 
     pub fn brief(&self) -> &Redactable {
         self.summary.as_ref().unwrap_or(&self.text)
+    }
+
+    /// Whether both reports describe the same error. The copy in a job's record may have a truncated text.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.code == other.code && (self.text == other.text || self.at == other.at)
     }
 
     /// Applies `edit` to `text` and `summary`.

@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(entries[0].0, "t4");
         assert!(entries[0].1.contains("source bj-1: forgotten"), "{entries:?}");
         assert!(
-            entries[1].1.contains("source sh-1: eligible -> dead (peer is dead)"),
+            entries[1].1.contains("source sh-1: eligible -> dead (no heartbeat)"),
             "{entries:?}"
         );
         assert_eq!(entries[2].0, "t1");

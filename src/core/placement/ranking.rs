@@ -287,12 +287,12 @@ fn evaluate_peer(
     context: RankContext<'_>,
 ) -> (Outcome, String) {
     match member.state {
-        MemberState::Dead => return (Outcome::Dead, "peer is dead".into()),
+        MemberState::Dead => return (Outcome::Dead, "no heartbeat".into()),
         MemberState::Left => return (Outcome::Dead, "peer has left".into()),
         MemberState::Alive | MemberState::Suspect => {}
     }
     if member.is_draining {
-        return (Outcome::Draining, "peer is draining".into());
+        return (Outcome::Draining, "accepts no new tasks".into());
     }
     let is_in = spec.datacenters.is_empty() || spec.datacenters.iter().any(|glob| matches_glob(glob, &member.datacenter));
     if !is_in {

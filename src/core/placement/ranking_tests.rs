@@ -119,9 +119,9 @@ fn first_failing_rule_is_reported_for_each_peer() {
     let ranking = rank(&spec, Task::Sink, &roster);
     let expected = [
         ("ok", Outcome::Eligible, ""),
-        ("dead", Outcome::Dead, "peer is dead"),
+        ("dead", Outcome::Dead, "no heartbeat"),
         ("gone", Outcome::Dead, "peer has left"),
-        ("drains", Outcome::Draining, "peer is draining"),
+        ("drains", Outcome::Draining, "accepts no new tasks"),
         ("far", Outcome::Excluded, "datacenter `paris` is not among bei*, shang?ai"),
         ("other", Outcome::Excluded, "${node.datacenter} = beijing"),
         ("full", Outcome::Full, "peer is running 8 of at most 8 tasks"),
@@ -138,7 +138,7 @@ fn unplaced_reason_lists_rule_for_each_peer() {
     assert_eq!(
         rank(&spec("orders"), Task::Source, &roster).unplaced_reason(Task::Source),
         "no peer is eligible to run the source task: a excluded (${node.datacenter} = shanghai), \
-         b excluded (${node.datacenter} = shanghai), c dead (peer is dead)"
+         b excluded (${node.datacenter} = shanghai), c dead (no heartbeat)"
     );
     let crowd: Vec<Member> = (0..30).map(|n| member(&format!("p{n}"), "beijing")).collect();
     let told = rank(&spec("orders"), Task::Source, &crowd).unplaced_reason(Task::Source);

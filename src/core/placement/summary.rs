@@ -134,7 +134,7 @@ mod tests {
         let ranking = rank(&spec("orders"), Task::Source, &roster);
         let explained = explain_choice(&ranking, Task::Source, &roster, Some(&best));
         assert!(
-            explained.contains("no longer eligible (peer is draining): moving to"),
+            explained.contains("no longer eligible (accepts no new tasks): moving to"),
             "{explained}"
         );
         assert!(explain_choice(&Ranking::default(), Task::Sink, &[], None).contains("no peer is eligible to run the sink task"));

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::apply::commit_sizes::CommitSizes;
+use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::apply::row_by_row::RowByRowLog;
 use crate::core::error_code::ErrorCode;
@@ -238,6 +239,10 @@ impl SinkMeter {
         state.work = what.map(|what| (what, since));
     }
 
+    pub(crate) fn set_connection_limit(&self, limit: Option<ConnectionLimit>) {
+        self.lock().status.connection_limit = limit;
+    }
+
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
     pub fn lock_wait(&self, found: Option<LockWait>) {
         self.lock().lock_wait = found;
@@ -344,6 +349,7 @@ impl SinkMeter {
         state.uncommitted = None;
         state.causes.remove(&StallSource::SourceAddress);
         state.status.transaction = None;
+        state.status.connection_limit = None;
         state.work = None;
     }
 

@@ -26,7 +26,6 @@ use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::delay_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
 use crate::core::ownership::nomination::PROTECTION;
-use crate::core::redactable::redactable;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -251,11 +250,7 @@ async fn run_as_owner<S: Sink>(
             Disposition::Superseded => sink.close().await,
             Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.job, epoch = epoch.0, %error, "target failed, acquiring it again");
-                meter.set_stalled(
-                    None,
-                    redactable!("the target failed: {}", error.message()),
-                    Some(error.code()),
-                );
+                meter.set_stalled(None, error.message(), Some(error.code()));
                 sink.close().await;
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
@@ -406,10 +401,7 @@ async fn follow_sources<S: Sink>(
             return Err(error);
         }
         warn!(job = %args.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
-        let reason = error
-            .message()
-            .map(|error| format!("the source on {} failed: {error}", peer.name));
-        meter.set_stalled(Some(peer.id.clone()), reason, Some(error.code()));
+        meter.set_stalled(Some(peer.id.clone()), error.message(), Some(error.code()));
         choice.failed(&peer, &error, sink.progress().seq != before);
         reachability.failed(&error);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;

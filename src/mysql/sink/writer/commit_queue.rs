@@ -19,6 +19,7 @@ use tracing::{debug, info};
 
 use crate::core::apply::concurrency::{Completion, Concurrency};
 use crate::core::apply::conflict::RowCheck;
+use crate::core::apply::connection_limit::{ConnectionLimit, ConnectionRefusals};
 use crate::core::apply::dependencies::{self, Schedule, WriteSet};
 use crate::core::apply::group::Group;
 use crate::core::apply::net_effect::TableEffect;
@@ -44,7 +45,6 @@ use crate::mysql::sink::writer::TransactionWriter;
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The server or the account has reached its limit of connections.
 const TOO_MANY_CONNECTIONS: [u16; 3] = [1040, 1203, 1226];
-const SPARE_CONNECTIONS: usize = 2;
 /// Consecutive failures after which groups are applied serially for a while (docs/algorithms/fenced-commit.md).
 const GROUP_FAILURES_MAX: u32 = 2;
 /// Number of groups that are applied serially after `GROUP_FAILURES_MAX` consecutive failures.
@@ -140,8 +140,7 @@ pub struct CommitQueue {
     groups: SerialFallback,
     chunks: SerialFallback,
     concurrency: Concurrency,
-    /// The number of connections that the target is known to allow; `usize::MAX` until the target refuses a connection.
-    granted: usize,
+    refusals: ConnectionRefusals,
     /// No more work is taken while this many bytes are in flight.
     weight_max: u64,
     max_threads_running: ThreadLimit,
@@ -158,7 +157,7 @@ impl Default for CommitQueue {
             groups: SerialFallback::default(),
             chunks: SerialFallback::default(),
             concurrency: Concurrency::default(),
-            granted: usize::MAX,
+            refusals: ConnectionRefusals::default(),
             weight_max: u64::MAX,
             max_threads_running: ThreadLimit::default(),
             began: Instant::now(),
@@ -170,8 +169,14 @@ impl Default for CommitQueue {
 impl CommitQueue {
     pub fn set_limits(&mut self, apply: &ApplySpec, weight_max: u64) {
         let connections = usize::try_from(apply.connections.0).unwrap_or(usize::MAX);
-        self.concurrency.set_max(connections.min(self.granted));
+        let granted = self.connection_limit().map_or(usize::MAX, |limit| limit.connections);
+        self.concurrency.set_max(connections.min(granted));
         (self.weight_max, self.max_threads_running) = (weight_max, apply.max_threads_running);
+    }
+
+    /// Returns the limit that applies because the target has recently refused a connection.
+    pub(crate) fn connection_limit(&self) -> Option<ConnectionLimit> {
+        self.refusals.limit(self.began.elapsed())
     }
 
     /// Returns the maximum memory size of one group, chosen so that the groups on all connections together stay within the memory
@@ -280,15 +285,15 @@ impl CommitQueue {
     }
 
     /// Ensures that a connection is available for `submit`. Returns false if the server refuses a new connection, in which case a
-    /// transaction in flight must finish first. After a refusal, the queue leaves some connections free for index builds, schema
-    /// changes and other jobs.
+    /// transaction in flight must finish first. After a refusal, the queue uses fewer connections for a while.
     pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
         match self.connection(owner).await {
             Ok(session) => self.release(session),
             Err(error) if !self.is_empty() && error.server_code().is_some_and(|code| TOO_MANY_CONNECTIONS.contains(&code)) => {
-                self.granted = self.in_flight.len().saturating_sub(SPARE_CONNECTIONS).max(1);
-                self.concurrency.reduce_to(self.granted);
-                info!(job = %owner.job().name, connections = self.granted, %error, "the target limits the job's connections");
+                let connections = self.refusals.record(self.began.elapsed(), self.in_flight.len());
+                self.concurrency.set_max(connections);
+                self.concurrency.reduce_to(connections);
+                info!(job = %owner.job().name, connections, %error, "the target limits the job's connections");
                 return Ok(false);
             }
             Err(error) => return Err(error),
@@ -298,7 +303,7 @@ impl CommitQueue {
 
     /// Closes idle connections before other work needs new ones.
     pub(crate) async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
-        let kept = self.idle.len().min(SPARE_CONNECTIONS).min(self.granted);
+        let kept = self.idle.len().min(self.refusals.idle_max());
         close_all(self.idle.split_off(kept), owner).await
     }
 
