@@ -317,7 +317,7 @@ fn wrong_password_fails_immediately_with_a_hint() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn refused_connection_limits_the_writers_only_for_a_while() {
+fn refused_writer_limits_the_writers_only_for_a_while() {
     let (mut cluster, user) = cluster_with_account("writers", 1);
     cluster.job.extra = "[apply]\ngroup_transactions = 1\n".into();
     let allow = |cluster: &TestCluster, connections: u32| {
@@ -348,7 +348,7 @@ fn refused_connection_limits_the_writers_only_for_a_while() {
 
     allow(&cluster, 100);
     cluster.await_equal(LIMIT);
-    cluster.await_status("the limit has expired", |status| status["connection_limit"].is_null());
+    cluster.await_status("the limit has expired", |status| status["writer_limit"].is_null());
     let lock = cluster.lock_on_target("t");
     let sessions = format!("SELECT COUNT(*) FROM {}.session", cluster.schema.meta);
     until("the job uses more connections than before", LIMIT, || {

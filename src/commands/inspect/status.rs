@@ -23,8 +23,8 @@ use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_
 use crate::commands::text::non_empty;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
-use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
+use crate::core::apply::writer_limit::WriterLimit;
 use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::JobHealth;
@@ -130,7 +130,7 @@ pub struct StatusView {
     pub commits: Option<RecentCommits>,
     /// The limit on parallel connections after the target refused one; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub connection_limit: Option<ConnectionLimit>,
+    pub writer_limit: Option<WriterLimit>,
     /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub row_by_row: Vec<RowByRowView>,
@@ -338,7 +338,7 @@ impl StatusView {
         self.prepared.clone_from(&sink.prepared);
         self.transaction.clone_from(&sink.transaction);
         self.commits = sink.commits;
-        self.connection_limit = sink.connection_limit;
+        self.writer_limit = sink.writer_limit;
         self.row_by_row = sink.row_by_row.iter().map(RowByRowView::new).collect();
         self.verification.clone_from(&sink.verification);
         self.copy = CopyView {

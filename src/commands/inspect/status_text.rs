@@ -146,7 +146,7 @@ fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     if let Some(work) = &sink.now {
         write_wrapped(line, "  now", &format!("{}, for {}", work.what, span(work.for_ms)), width);
     }
-    if let Some(limit) = view.connection_limit {
+    if let Some(limit) = view.writer_limit {
         let words = format!(
             "limited to {} because the target refused a connection; trying more in {}. If this recurs, raise max_connections \
              or the account's MAX_USER_CONNECTIONS",

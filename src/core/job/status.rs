@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::commit_sizes::RecentCommits;
-use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::row_by_row::RowByRow;
+use crate::core::apply::writer_limit::WriterLimit;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -133,7 +133,7 @@ pub struct SinkStatus {
     pub commits: Option<RecentCommits>,
     /// The limit on parallel connections after the target refused one; `None` if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub connection_limit: Option<ConnectionLimit>,
+    pub writer_limit: Option<WriterLimit>,
     /// Why the copy is waiting; `None` if it is not waiting or no copy is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_held: Option<CopySuspension>,

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::apply::commit_sizes::CommitSizes;
-use crate::core::apply::connection_limit::ConnectionLimit;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::apply::row_by_row::RowByRowLog;
+use crate::core::apply::writer_limit::WriterLimit;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, NodeId, Seq};
 use crate::core::job::status::{
@@ -239,8 +239,8 @@ impl SinkMeter {
         state.work = what.map(|what| (what, since));
     }
 
-    pub(crate) fn set_connection_limit(&self, limit: Option<ConnectionLimit>) {
-        self.lock().status.connection_limit = limit;
+    pub(crate) fn set_writer_limit(&self, limit: Option<WriterLimit>) {
+        self.lock().status.writer_limit = limit;
     }
 
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
@@ -349,7 +349,7 @@ impl SinkMeter {
         state.uncommitted = None;
         state.causes.remove(&StallSource::SourceAddress);
         state.status.transaction = None;
-        state.status.connection_limit = None;
+        state.status.writer_limit = None;
         state.work = None;
     }
 

@@ -57,7 +57,7 @@ impl Maintenance {
     pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
         let now = Instant::now();
         self.due_at = now + POLL_INTERVAL;
-        meter.set_connection_limit(target.queue().connection_limit());
+        meter.set_writer_limit(target.queue().writer_limit());
         if now - self.pinged_at >= PING_INTERVAL {
             target.ping().await?;
             self.pinged_at = now;

@@ -1,8 +1,8 @@
 // Runs in the page and returns what is wrong with its texts: keys or blanks that a language lacks, and situations without words.
 (async () => {
   const load = (file) => import(new URL(file, document.querySelector('script').src));
-  const [{ DICTIONARIES }, { state, explain, outlook }, { duration }] = await Promise.all(
-    ['words.js', 'situation.js', 'format.js'].map(load),
+  const [{ DICTIONARIES }, { state, explain, outlook }, { duration }, { prose }] = await Promise.all(
+    ['words.js', 'situation.js', 'format.js', 'parts/text.js'].map(load),
   );
   const languages = Object.values(DICTIONARIES);
   const blanks = (text) => text === undefined || [...new Set(text.match(/\{\w+/g))].sort().join();
@@ -15,5 +15,7 @@
     const words = [String(state(job)), outlook(job, 0), ...Object.values(explain(job, { changes: [] }))];
     return /undefined|null|NaN/.test(words.join());
   });
-  return { uneven, wordless, durations: [null, 350, 1_900, 252_000, 2_050_000, 90_000_000].map(duration).join(', ') };
+  const durations = [null, 350, 1_900, 252_000, 2_050_000, 90_000_000].map(duration).join(', ');
+  const code = prose('ALTER TABLE `a`.`b` DROP `c` -- then `peer restart`').flatMap((part) => part.values ?? []);
+  return { uneven, wordless, durations, code };
 })();

@@ -19,10 +19,10 @@ use tracing::{debug, info};
 
 use crate::core::apply::concurrency::{Completion, Concurrency};
 use crate::core::apply::conflict::RowCheck;
-use crate::core::apply::connection_limit::{ConnectionLimit, ConnectionRefusals};
 use crate::core::apply::dependencies::{self, Schedule, WriteSet};
 use crate::core::apply::group::Group;
 use crate::core::apply::net_effect::TableEffect;
+use crate::core::apply::writer_limit::{ConnectionRefusals, WriterLimit};
 use crate::core::ids::Seq;
 use crate::core::job::spec::{ApplySpec, ThreadLimit};
 use crate::core::row::change::Row;
@@ -169,13 +169,13 @@ impl Default for CommitQueue {
 impl CommitQueue {
     pub fn set_limits(&mut self, apply: &ApplySpec, weight_max: u64) {
         let connections = usize::try_from(apply.connections.0).unwrap_or(usize::MAX);
-        let granted = self.connection_limit().map_or(usize::MAX, |limit| limit.connections);
+        let granted = self.writer_limit().map_or(usize::MAX, |limit| limit.connections);
         self.concurrency.set_max(connections.min(granted));
         (self.weight_max, self.max_threads_running) = (weight_max, apply.max_threads_running);
     }
 
     /// Returns the limit that applies because the target has recently refused a connection.
-    pub(crate) fn connection_limit(&self) -> Option<ConnectionLimit> {
+    pub(crate) fn writer_limit(&self) -> Option<WriterLimit> {
         self.refusals.limit(self.began.elapsed())
     }
 

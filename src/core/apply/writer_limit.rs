@@ -15,7 +15,7 @@ const SPARE_CONNECTIONS: usize = 2;
 const RETRY: Backoff = Backoff::doubling(Duration::from_secs(10), Duration::from_secs(300));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConnectionLimit {
+pub struct WriterLimit {
     pub connections: usize,
     /// Time until the job tries more connections again.
     pub retry_in_ms: u64,
@@ -47,9 +47,9 @@ impl ConnectionRefusals {
     }
 
     /// Returns the limit that is in force at `now`.
-    pub(crate) fn limit(&self, now: Duration) -> Option<ConnectionLimit> {
+    pub(crate) fn limit(&self, now: Duration) -> Option<WriterLimit> {
         let last = self.last?;
-        Some(ConnectionLimit {
+        Some(WriterLimit {
             connections: last.connections,
             retry_in_ms: as_ms((last.at + last.delay).checked_sub(now)?),
         })
@@ -73,7 +73,7 @@ mod tests {
             let now = Duration::from_secs(at_s);
             assert_eq!(refusals.limit(now), None, "at {at_s} s");
             refusals.record(now, in_use);
-            let expected = ConnectionLimit {
+            let expected = WriterLimit {
                 connections,
                 retry_in_ms: lasts_s * 1000,
             };
