@@ -45,6 +45,9 @@ pub struct Convert {
     /// The Consul agent of DTLE; its token is read from CONSUL_HTTP_TOKEN
     #[arg(long, env = "CONSUL_HTTP_ADDR", default_value = "127.0.0.1:8500", value_name = "HOST:PORT")]
     consul: String,
+    /// If the file has no password for the target, send a stored one to this server, although it is not a known one
+    #[arg(long, value_name = "HOST:PORT", requires = "take_over")]
+    trust_server: Option<String>,
 }
 
 impl Convert {
@@ -118,7 +121,7 @@ impl Convert {
         let url = DatabaseUrl {
             user: Some(sink.endpoint.user.clone()),
             password: password.filter(|text| text != REDACTED),
-            ..DatabaseUrl::from_database(&sink.endpoint)
+            ..DatabaseUrl::from_database(&sink.endpoint, self.trust_server.as_slice())
         };
         let (_, mut target) = login::log_in(&url, "target").await?;
         let committed = committed_on_target(&mut target, &job.dtle_name).await?;

@@ -1,6 +1,6 @@
 //! `peer grants --apply`: creates a job's accounts with random passwords, and stores those as secrets of the peer on this machine.
 //!
-//! The administrator's password goes only to the database. An existing account is never given a new password.
+//! Every `GRANT` statement is printed before it runs. The administrator's password goes only to the database. An existing account is never given a new password.
 
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
@@ -10,14 +10,15 @@ use crate::cli::login;
 use crate::cli::runtime::command_runtime;
 use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
+use crate::commands::job::grants::PrintGrants;
 use crate::config::secrets::{NewPassword, SecretError, SecretStore};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
+use crate::core::check::grants::{AccountGrants, JobGrants};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode, address};
+use crate::core::printable::one_line;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::mysql::login::server_certificate;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
@@ -39,33 +40,45 @@ struct NewAccount<'a> {
 pub(super) fn run(
     spec: &JobSpec,
     sides: &str,
-    admin_user: Option<&str>,
+    options: &PrintGrants,
     place: &SecretLocation,
     is_json: bool,
 ) -> Result<(), CommandError> {
     let store = secret::store(place)?;
     let JobGrants { source, target } = JobGrants::new(spec);
+    let mut planned = Vec::new();
+    for (task, side, grants) in [(Task::Source, "source", source), (Task::Sink, "target", target)] {
+        if !["both", side].contains(&sides) {
+            continue;
+        }
+        if task == Task::Sink && spec.sink.as_mysql().is_none() {
+            terminal::eprint_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.");
+        } else {
+            let statements = grants.to_apply(options.row_events).map_err(CommandError::invalid)?;
+            planned.push(((task, side), grants, statements));
+        }
+    }
     command_runtime()?.block_on(async {
         let mut accounts = Vec::new();
-        for (task, side, grants) in [(Task::Source, "source", source), (Task::Sink, "target", target)] {
-            if ["both", side].contains(&sides) {
-                if task == Task::Sink && spec.sink.as_mysql().is_none() {
-                    terminal::eprint_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.")
-                } else {
-                    accounts.push(NewAccount::check(spec, (task, side), grants, admin_user, &store).await?)
-                }
-            }
+        for (side, grants, statements) in planned {
+            accounts.push((NewAccount::check(spec, side, grants, options, &store).await?, statements));
         }
         let mut created = Vec::new();
-        for account in accounts {
+        for (account, statements) in accounts {
             let name = account.grants.account.clone();
             let address = account.grants.address.clone();
-            let file = account.create(&store).await?;
+            if !is_json {
+                terminal::print_line(&format!("-- On {}:", one_line(&address)));
+                for sql in &statements {
+                    terminal::print_line(&format!("{};", one_line(sql)));
+                }
+            }
+            let file = account.create(&store, &statements).await?;
             terminal::eprint_line(&format!(
                 "Account {name} on {address} is ready. Its password is in {}.",
                 file.display()
             ));
-            created.push(json!({ "account": name, "address": address, "file": file }));
+            created.push(json!({ "account": name, "address": address, "file": file, "grants": statements }));
         }
         terminal::eprint_line("Copy each of these files to the other peers that will use the corresponding database.");
         if is_json {
@@ -80,7 +93,7 @@ impl<'a> NewAccount<'a> {
         spec: &'a JobSpec,
         (task, side): (Task, &str),
         grants: AccountGrants,
-        admin_user: Option<&str>,
+        options: &PrintGrants,
         store: &SecretStore,
     ) -> Result<Self, CommandError> {
         let database = spec.database(task);
@@ -104,14 +117,14 @@ impl<'a> NewAccount<'a> {
                 "use separate secrets for the source and the target",
             ));
         }
-        let password = match store.password(secret, &grants.address, |name| std::env::var(name).ok()) {
-            Ok(known) => Some(known.text),
-            Err(SecretError::Missing { .. }) => None,
+        let (password, pinned) = match store.password(secret, &grants.address, |name| std::env::var(name).ok()) {
+            Ok(known) => (Some(known.text), known.certificates),
+            Err(SecretError::Missing { .. }) => (None, Vec::new()),
             Err(error) => return Err(CommandError::failed(error.fault(format!("secret `{secret}`")))),
         };
         let mut url = DatabaseUrl {
-            user: admin_user.map(str::to_owned),
-            ..DatabaseUrl::from_database(database)
+            user: options.admin_user.clone(),
+            ..DatabaseUrl::from_database(database, &options.trust_server)
         };
         url.user = url
             .user
@@ -123,8 +136,16 @@ impl<'a> NewAccount<'a> {
             error.faults.push(Fault::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
             error
         })?;
-        let sql = format!("SELECT COUNT(*) FROM mysql.user WHERE user = {}", quote::text(&database.user));
-        let exists = admin.first::<u64>(sql).await.map_err(failed)? != Some(0);
+        let certificate = login.tls_certificate.clone();
+        if !pinned.is_empty() && certificate.as_ref().is_none_or(|shown| !pinned.contains(shown)) {
+            return Err(refuse(
+                &format!("the server was not verified by a certificate of the secret `{secret}`, so that password was not sent"),
+                &format!("if the server's certificate was replaced, run `peer secret trust {secret}`"),
+            ));
+        }
+        let sql = format!("SELECT host FROM mysql.user WHERE user = {}", quote::text(&database.user));
+        let hosts = admin.rows::<String>(sql).await.map_err(failed)?;
+        let exists = !hosts.is_empty();
         if exists && password.is_none() {
             let fix = format!(
                 "store the existing user's password with `peer secret set {secret} --for {} --use {}`, or name another `user` \
@@ -137,10 +158,13 @@ impl<'a> NewAccount<'a> {
                 &fix,
             ));
         }
-        let certificate = match login.tls_certificate.clone() {
-            None if login.tls != TlsMode::Disabled => server_certificate(&login.host, login.port).await.map_err(failed)?,
-            pinned => pinned,
-        };
+        // On MySQL 5.7 and MariaDB, GRANT would create the missing account, without a password.
+        if exists && !hosts.iter().any(|host| host == "%") {
+            return Err(refuse(
+                "the user already exists, but only for other hosts than `%`",
+                "name another `user` in the job, or run the output of `peer grants` for the existing account",
+            ));
+        }
         if let Some(password) = password.clone().filter(|_| exists) {
             let own = DatabaseSpec {
                 user: database.user.clone(),
@@ -165,7 +189,7 @@ impl<'a> NewAccount<'a> {
             secret,
             grants,
             admin,
-            certificate,
+            certificate: certificate.filter(|_| database.tls != TlsMode::Disabled),
             password,
             exists,
         })
@@ -173,7 +197,7 @@ impl<'a> NewAccount<'a> {
 
     /// Creates the account, and returns the path of its secret.
     /// The secret is stored first, so that an interrupted run can be repeated.
-    async fn create(mut self, store: &SecretStore) -> Result<std::path::PathBuf, CommandError> {
+    async fn create(mut self, store: &SecretStore, statements: &[String]) -> Result<std::path::PathBuf, CommandError> {
         // The suffix makes the password meet the requirements of MySQL's `validate_password` component.
         let password = self
             .password
@@ -206,15 +230,8 @@ impl<'a> NewAccount<'a> {
                 .await
                 .map_err(failed)?;
         }
-        // Skip the first two statements, which would create the account and replace its password.
-        for statement in self
-            .grants
-            .statements
-            .iter()
-            .skip(2)
-            .filter(|statement| statement.need == GrantRequirement::Always)
-        {
-            self.admin.execute(&statement.sql).await.map_err(failed)?;
+        for sql in statements {
+            self.admin.execute(sql).await.map_err(failed)?;
         }
         self.admin.close().await;
         Ok(file)

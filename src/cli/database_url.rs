@@ -19,6 +19,15 @@ pub(super) enum UrlKind {
     Stdout,
 }
 
+/// Who chose a server. The user's stored passwords go only to a server that the user has chosen or accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ChosenBy {
+    #[default]
+    User,
+    /// `is_trusted` means that `--trust-server` names the server too.
+    JobFile { is_trusted: bool },
+}
+
 /// A parsed URL. It has no `Debug`, because it may hold a password.
 #[derive(Clone, Default)]
 pub(super) struct DatabaseUrl {
@@ -35,6 +44,7 @@ pub(super) struct DatabaseUrl {
     pub certificate: Option<String>,
     /// The CA of a job file, as PEM. A URL cannot have one.
     pub ca: Option<String>,
+    pub chosen_by: ChosenBy,
 }
 
 impl DatabaseUrl {
@@ -80,8 +90,12 @@ impl DatabaseUrl {
         secrets::endpoint(&self.host, self.port)
     }
 
-    pub(super) fn from_database(database: &DatabaseSpec) -> Self {
+    /// Returns a server of a job file. `trusted` holds the values of `--trust-server`.
+    pub(super) fn from_database(database: &DatabaseSpec, trusted: &[String]) -> Self {
+        let address = secrets::endpoint(&database.host, database.port);
+        let is_trusted = secrets::allows_endpoint(trusted, &address);
         Self {
+            chosen_by: ChosenBy::JobFile { is_trusted },
             certificate: database.tls_certificate.clone(),
             tls: Some(database.tls),
             ca: database.tls_ca.clone(),

@@ -1,4 +1,7 @@
 //! Logs the user of the command line in to a MySQL server: finds the password, and trusts the server's certificate on first use, as ssh does.
+//!
+//! Anyone may have written a job file. A server that such a file names gets the user's password only after the user has accepted
+//! it, and is verified against `known_servers` whatever TLS settings the file has.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,7 +9,8 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-use crate::cli::database_url::{DatabaseUrl, UrlKind};
+use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};
+use crate::cli::output;
 use crate::commands::error::CommandError;
 use crate::config::secrets;
 use crate::core::error_code::ErrorCode;
@@ -19,17 +23,27 @@ use crate::telemetry::terminal;
 /// Logs in to the server in `url`. `side` is `source` or `target`.
 ///
 /// # Errors
-/// The server is unreachable, presents a different certificate than last time, or refuses the account.
+/// The server is unreachable, presents a different certificate than last time, is not accepted, or refuses the account.
 pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
     let known = KnownServers::for_user();
+    let has_own_settings = url.chosen_by == ChosenBy::User || url.password.is_some();
     let (certificate, is_new) = match (&url.certificate, url.tls) {
-        (Some(given), _) => (Some(given.clone()), false),
-        (None, Some(TlsMode::Disabled | TlsMode::VerifyCa | TlsMode::VerifyIdentity)) => (None, false),
-        (None, _) => {
+        (Some(given), _) if has_own_settings => (Some(given.clone()), false),
+        (None, Some(TlsMode::Disabled | TlsMode::VerifyCa | TlsMode::VerifyIdentity)) if has_own_settings => (None, false),
+        _ => {
             let shown = server_certificate(&url.host, url.port)
                 .await
                 .map_err(|error| CommandError::failed(error.fault()))?;
             let is_new = known.check(&url.address(), shown.as_deref())?;
+            if let Some(given) = url.certificate.as_ref().filter(|given| Some(*given) != shown.as_ref()) {
+                let repair = "correct `certificate` in the job file";
+                return Err(impersonation(
+                    &url.address(),
+                    shown.as_deref(),
+                    &format!("sha256:{given}"),
+                    repair,
+                ));
+            }
             (shown, is_new)
         }
     };
@@ -39,7 +53,17 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
             url.address()
         ));
     }
+    let mut is_accepted = !is_new || url.chosen_by != ChosenBy::JobFile { is_trusted: false };
+    if !is_accepted && !has_own_settings && io::stdin().is_terminal() {
+        is_accepted = output::is_confirmed(&format!("The job's {side} is {}. Send it your password?", url.address()));
+        if !is_accepted {
+            return Err(not_accepted(url));
+        }
+    }
     let (user, password) = account(url, side)?;
+    if !is_accepted && !has_own_settings && !password.is_empty() {
+        return Err(not_accepted(url));
+    }
     let database = DatabaseSpec {
         host: url.host.clone(),
         port: url.port,
@@ -66,13 +90,42 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
         }
         CommandError::failed(fault)
     })?;
-    if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_new) {
+    if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_new && is_accepted) {
         terminal::eprint_line(&match known.add(&url.address(), digits) {
             Ok(()) => format!("  It is now remembered in {}.", known.file.display()),
             Err(error) => format!("  It cannot be remembered in {}: {error}", known.file.display()),
         });
     }
     Ok((database, session))
+}
+
+fn not_accepted(url: &DatabaseUrl) -> CommandError {
+    let address = url.address();
+    CommandError::failed(Fault::new(
+        ErrorCode::ServerNotAccepted,
+        format!("server {address}"),
+        "the job names a server that you have not accepted, so no password was sent",
+        "",
+        format!(
+            "if your password is meant for this server, add --trust-server {}",
+            secrets::shell_word(&address)
+        ),
+    ))
+}
+
+/// `repair` says what to do if the certificate has changed for a good reason.
+fn impersonation(address: &str, shown: Option<&str>, expected: &str, repair: &str) -> CommandError {
+    CommandError::failed(Fault::new(
+        ErrorCode::ServerIdentity,
+        format!("certificate of {address}"),
+        shown.map_or("none: the server offers no TLS".to_owned(), |digits| {
+            format!("sha256:{digits}")
+        }),
+        expected,
+        format!(
+            "someone may be impersonating the server, so no password was sent. If the server's certificate was replaced, {repair}"
+        ),
+    ))
 }
 
 /// Returns the user and the password, which is empty if none is found and there is no terminal to ask on.
@@ -194,19 +247,8 @@ impl KnownServers {
         if shown.is_some() && secrets::fingerprint(remembered.trim()).as_deref() == shown {
             return Ok(false);
         }
-        Err(CommandError::failed(Fault::new(
-            ErrorCode::ServerIdentity,
-            format!("certificate of {address}"),
-            shown.map_or("none: the server offers no TLS".to_owned(), |digits| {
-                format!("sha256:{digits}")
-            }),
-            remembered,
-            format!(
-                "someone may be impersonating the server, so no password was sent. If the server's certificate was replaced, \
-                 delete line {number} of {}",
-                self.file.display()
-            ),
-        )))
+        let repair = format!("delete line {number} of {}", self.file.display());
+        Err(impersonation(address, shown, remembered, &repair))
     }
 
     fn add(&self, address: &str, digits: &str) -> io::Result<()> {

@@ -14,3 +14,10 @@ pub(crate) fn print_view(view: &(impl ResponseText + Serialize), is_json: bool) 
         terminal::print(&view.text(WIDTH_DEFAULT));
     }
 }
+
+/// Asks a question on the terminal, and returns whether the answer is yes.
+pub(super) fn is_confirmed(question: &str) -> bool {
+    terminal::eprint(&format!("{question} [y/N] "));
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line).is_ok() && matches!(line.trim(), "y" | "Y" | "yes")
+}

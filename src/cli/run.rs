@@ -2,7 +2,7 @@
 //!
 //! Called by `main`; reaches a peer through `client`. Data goes to stdout, and messages go to stderr.
 
-use std::io::{BufRead, IsTerminal, Read};
+use std::io::{IsTerminal, Read};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use clap::FromArgMatches;
 
 use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
-use crate::cli::output::print_view;
+use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::secret::{self, SecretLocation};
 use crate::cli::{completions, create_accounts, elect, snapshot, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::access::token::TokensView;
@@ -106,7 +106,7 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
                     .map(Into::into)
                     .filter(|path: &std::path::PathBuf| path.is_dir()),
             };
-            create_accounts::run(&read_job(&text)?.0, sides, grants.admin_user.as_deref(), &place, cli.json)?;
+            create_accounts::run(&read_job(&text)?.0, sides, grants, &place, cli.json)?;
         }
         _ => return ask(&Client::new(&cli.peer)?, command, cli.json),
     }
@@ -246,11 +246,7 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
             "add --yes",
         ));
     }
-    terminal::eprint(&format!("{question} [y/N] "));
-    let mut line = String::new();
-    let read = std::io::stdin().lock().read_line(&mut line);
-    read.map_err(|error| CommandError::local("answer", &error.to_string(), "y or n", "add --yes"))?;
-    if matches!(line.trim(), "y" | "Y" | "yes") {
+    if is_confirmed(&question) {
         return Ok(());
     }
     Err(CommandError::local(

@@ -6,11 +6,11 @@
 //! replaced with the known password instead of being compared with it, because a comparison would let the caller test password
 //! guesses at high speed.
 //!
-//! The target tables are restricted too. The job may not overwrite existing rows, and may not write to the tables of a job that
-//! the caller has no access to.
+//! The target tables are restricted too. The job may write to a table only if all of its rows belong to jobs that the caller has
+//! access to (`core::access::row_ownership`).
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::job_overlap::{share_target, writers_of_cluster};
+use crate::actors::requests::job_overlap::{share_target, writers_of_cluster, writers_of_target};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
@@ -18,13 +18,13 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_import;
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
+use crate::core::access::row_ownership::ExistingRows;
 use crate::core::check::grants::literal_prefix;
-use crate::core::check::overlap::JobTableInfo;
-use crate::core::default_value::is_default;
+use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec, StartPoint};
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
 use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
 /// Parses and completes the job in `text`, and checks that the caller may use the job and its databases.
@@ -127,21 +127,12 @@ fn has_same_targets(spec: &JobSpec, old: &JobSpec) -> bool {
         && (&spec.tables, &spec.selection) == (&old.tables, &old.selection)
 }
 
-/// Refuses a job that would write to tables that the caller may not change.
-/// If the caller is limited to certain jobs, this queries the source for its tables.
+/// Refuses a job that could write to rows that belong to no job that the caller has access to.
 async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
     let caller = peer.caller();
     let refuse = |found: String| Err(table_forbidden(&spec.name, found, caller));
-    if !is_default(&existing_table(spec)) {
-        return refuse("`existing_table` lets the job overwrite rows on the target".to_owned());
-    }
-    if drops_triggers(spec) {
-        return refuse("`drop_triggers` lets the job drop triggers on the target".to_owned());
-    }
-    if spec.sink.as_mysql().is_some() && !matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {
-        return refuse(
-            "the job's `start` setting skips the copy, so the job would write to tables that already have rows".to_owned(),
-        );
+    if let ExistingRows::Removed(setting) | ExistingRows::Kept(setting) = ExistingRows::of(spec) {
+        return refuse(format!("{setting} lets the job change tables whose rows it does not own"));
     }
     let stays_under_prefix = match &spec.sink.kind {
         SinkSpec::Mysql(_) => true,
@@ -156,19 +147,21 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
             "the job's `topic` does not begin with `{prefix}`, so a table may map to the topic of another job".to_owned(),
         );
     }
-    if caller.jobs().is_everything() {
+    if spec.sink.as_mysql().is_none() && caller.jobs().is_everything() {
         return Ok(());
     }
-    // A pattern also matches tables that are created later, which this check never sees. So refuse a pattern that could match a
-    // table of any job that the caller has no access to.
     let table = peer.jobs().view();
-    let foreign = table
-        .records()
-        .filter(|record| !caller.covers(&record.name))
-        .filter_map(|record| record.job_spec());
-    let mut foreign = foreign.filter(|other| share_target(spec, other));
-    if foreign.any(|other| may_share_tables(spec, &other)) {
-        return refuse("the job's patterns can match tables that another job writes to, now or later".to_owned());
+    let mut neighbors: Vec<JobSpec> = table.records().filter_map(|record| record.job_spec()).collect();
+    neighbors.retain(|other| share_target(spec, other));
+    let (managed, foreign): (Vec<_>, Vec<_>) = neighbors
+        .into_iter()
+        .partition(|other| caller.covers(&other.name) && !ExistingRows::of(other).may_remain());
+    if foreign.iter().any(|other| other.name == spec.name) {
+        return refuse("the job's current version lets its tables hold rows that it does not own".to_owned());
+    }
+    // A pattern also matches tables that are created later, which this check never sees.
+    if foreign.iter().any(|other| may_share_tables(spec, other)) {
+        return refuse("the job's patterns can match tables with other owners' rows, now or later".to_owned());
     }
     let planned = planned_tables(peer.me(), spec).await;
     let named = JobTableInfo::named(spec);
@@ -177,18 +170,20 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
         return refuse("the job's tables are unknown, because they cannot be listed on the source".to_owned());
     }
     let own = if planned.own.is_empty() { named } else { planned.own };
-    if let Some(table) = own.iter().find(|table| table.is_merged) {
-        return refuse(format!(
-            "`merge` lets the job write to {} together with other jobs",
-            table.target
-        ));
-    }
-    let writers = writers_of_cluster(peer.jobs(), spec, &own).await;
-    match writers.iter().find(|writer| !caller.covers(&JobName(writer.job.clone()))) {
-        // Do not reveal the other job's name, because the caller has no access to that job.
-        Some(writer) => refuse(format!("another job writes to {}", writer.target)),
-        None => Ok(()),
-    }
+    let require_managed = |writers: Vec<OverlappingTable>| {
+        let is_managed = |writer: &OverlappingTable| {
+            writer.certainty != Certainty::Elsewhere && !writer.is_merged && managed.iter().any(|job| job.name.0 == writer.job)
+        };
+        match writers.iter().find(|writer| !is_managed(writer)) {
+            // Do not reveal the other job's name, because the caller may have no access to that job.
+            Some(writer) => refuse(format!("{} may hold rows that none of the caller's jobs owns", writer.target)),
+            None => Ok(()),
+        }
+    };
+    require_managed(writers_of_cluster(peer.jobs(), spec, &own).await)?;
+    // Only the target knows the jobs of other clusters.
+    let recorded = writers_of_target(peer.me(), spec, &own).await;
+    require_managed(recorded.map_err(|reason| CommandError::failed(target_unavailable(&reason).fault()))?)
 }
 
 /// Returns whether a pattern or whole-schema rule of `spec` could write to a schema that `other` writes to. Rules that name one
@@ -254,7 +249,7 @@ fn table_forbidden(job: &JobName, found: String, caller: &Caller) -> CommandErro
         ErrorCode::ForeignTargetTables,
         format!("tables of job {job}"),
         format!("{found}; requested by {}", caller.describe()),
-        "empty or nonexistent target tables; in addition, only jobs that the caller can access may write to those tables",
+        "target tables that are empty, or whose rows all belong to jobs that the caller can access",
         "have an admin submit the job; later versions that write to the same tables in the same way do not need an admin",
     );
     CommandError::new(CommandErrorKind::Forbidden, fault)

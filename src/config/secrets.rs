@@ -103,8 +103,8 @@ impl SecretError {
             Self::Missing { name, endpoint, .. } => {
                 format!(
                     "if this peer should not run the task, add a constraint that keeps the task in the database's site. Otherwise, \
-                     copy the secret's file from a peer in the same site, or run this command (add --use write for a target): \
-                     peer secret set {name} --for {endpoint}"
+                     copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
+                     source, or `peer secret set {name} --for {endpoint} --use write` for a target"
                 )
             }
             Self::NotFor { name, endpoint } => format!(
@@ -584,7 +584,7 @@ fn endpoint_denied(name: &str, endpoint: &str) -> SecretError {
     }
 }
 
-fn allows_endpoint(endpoints: &[String], endpoint: &str) -> bool {
+pub(crate) fn allows_endpoint(endpoints: &[String], endpoint: &str) -> bool {
     endpoints.iter().any(|one| parse_endpoint(one).as_deref() == Some(endpoint))
 }
 

@@ -314,6 +314,8 @@ error_codes! {
     ForeignTargetTables = 2211,
     RevocationRefused = 2212,
     LeadershipLost = 2213,
+    ServerNotAccepted = 2230,
+    GrantOnSystemSchema = 2231,
 }
 
 impl ErrorCode {

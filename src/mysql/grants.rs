@@ -1,11 +1,12 @@
 //! Determines an account's privileges from `SHOW GRANTS`.
 //!
 //! Used by preflight. It reads global, schema (including patterns) and table grants, including those of active roles, and
-//! subtracts partial revokes. Grants on columns and routines are ignored.
+//! subtracts partial revokes. Grants on columns and routines count only in `of_definer`.
 
 use std::collections::BTreeSet;
 
 use crate::core::check::grants::schema_pattern;
+use crate::core::cutover::privileges::{AccountPrivileges, GLOBAL};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -163,6 +164,41 @@ impl Grants {
     }
 }
 
+/// Reads the privileges with which the stored programs of `definer`, given as `user@host`, can run. An account that does not exist
+/// has none. The session's account needs `SELECT` on the `mysql` schema.
+pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<AccountPrivileges, Error> {
+    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
+    let user = quote::text(user);
+    let host = format!("LOWER({})", quote::text(host));
+    let flavor = session.flavor();
+    // Every account has the privileges of MariaDB's role PUBLIC. It also has the schema and object privileges of its own and the
+    // anonymous user name at any host pattern that matches.
+    let is_holder = format!("(user, LOWER(host)) IN (({user}, {host}), ('PUBLIC', ''))");
+    let sql = format!(
+        "SELECT DISTINCT role_user, role_host, {is_holder} FROM ({}) held \
+         WHERE {is_holder} OR user IN ({user}, '') AND {host} LIKE LOWER(host) AND (user, host) = (role_user, role_host)",
+        flavor.held_roles()
+    );
+    session.execute("SET SESSION sql_mode = ''").await?;
+    let mut privileges = AccountPrivileges::default();
+    for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
+        let lines = session
+            .rows::<String>(format!("SHOW GRANTS FOR {}", flavor.grantee(&user, &host)))
+            .await?;
+        let lines = lines.iter().filter_map(|line| parse(line));
+        for line in lines.filter(|line| is_holder || line.object != GLOBAL) {
+            for privilege in &line.privileges {
+                if line.is_revoked {
+                    privileges.restrict(privilege);
+                } else {
+                    privileges.grant(privilege, &line.object);
+                }
+            }
+        }
+    }
+    Ok(privileges)
+}
+
 impl Line {
     fn names(&self, privilege: &str) -> bool {
         self.privileges
@@ -218,11 +254,18 @@ fn parse(line: &str) -> Option<Line> {
         None => (true, line.strip_prefix("REVOKE ")?, " FROM "),
     };
     let (privileges, rest) = rest.split_once(" ON ")?;
-    let (object, _) = rest.split_once(end)?;
+    let (object, grantee) = rest.split_once(end)?;
+    // A comma in a list of columns does not end the privilege.
+    let mut depth = 0;
+    let privileges = privileges.split(|c| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
+        c == ',' && depth == 0
+    });
+    let grant_option = grantee.contains(" WITH GRANT OPTION").then_some("GRANT OPTION");
     Some(Line {
         is_revoked,
         privileges: privileges
-            .split(',')
+            .chain(grant_option)
             .map(|privilege| privilege.trim().to_uppercase())
             .collect(),
         object: object.to_owned(),

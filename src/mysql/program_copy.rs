@@ -1,16 +1,18 @@
 //! Copies the views, routines, triggers and events of one schema for `peer copy`, and reports each object that is not copied.
 
+use std::collections::BTreeMap;
+
 use regex::{NoExpand, Regex};
 use serde::Serialize;
 
-use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind};
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME};
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
-use crate::mysql::grants::Grants;
+use crate::mysql::grants::{self, Grants};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::session as source_session;
-use crate::mysql::stored_programs::{self, ListedProgram, QUOTED_NAME};
+use crate::mysql::stored_programs::{self, ListedProgram};
 
 /// Error code when the account may not name another account as definer.
 const NEEDS_GLOBAL_PRIVILEGE: u16 = 1227;
@@ -34,6 +36,54 @@ pub(crate) struct SchemaOnServer<'a> {
     pub schema: &'a str,
 }
 
+/// Keeps a program from running with more privileges on the target than on the source, unless the user has consented.
+struct DefinerCheck {
+    source: Session,
+    allows_stronger: bool,
+    /// The account used on the target.
+    own: String,
+    /// The result of `compare` for each pair of definers, on the source and on the target.
+    compared: BTreeMap<(String, String), Option<String>>,
+}
+
+impl DefinerCheck {
+    /// Returns why the definer `to` on the target needs consent; `None` if it is no stronger than `from` on the source.
+    async fn compare(&mut self, target: &mut Session, from: &str, to: &str) -> Result<Option<String>, Error> {
+        let pair = (from.to_owned(), to.to_owned());
+        if let Some(known) = self.compared.get(&pair) {
+            return Ok(known.clone());
+        }
+        let gained = async {
+            let on_source = grants::of_definer(&mut self.source, from).await?;
+            Ok::<_, Error>(grants::of_definer(target, to).await?.gained_over(&on_source))
+        };
+        let risk = match gained.await {
+            Ok(gained) => gained.map(|gained| format!("its definer {to} has more privileges on the target: {gained}")),
+            Err(error) if error.is_connection_gone() => return Err(error),
+            Err(_) => Some(format!(
+                "the privileges of its definer {to} cannot be compared, which needs SELECT on `mysql`.* on both servers"
+            )),
+        };
+        self.compared.insert(pair, risk.clone());
+        Ok(risk)
+    }
+
+    /// Returns the outcome for a program with this risk; `None` if the program may be created.
+    fn refusal(&self, risk: Option<&str>) -> Option<ProgramOutcome> {
+        let risk = risk.filter(|_| !self.allows_stronger)?;
+        Some(ProgramOutcome::Skipped(format!(
+            "{risk}; to create it all the same, review its code and add --allow-stronger-definers"
+        )))
+    }
+}
+
+enum ProgramOutcome {
+    /// Holds the remarks for the report.
+    Created(Vec<String>),
+    /// Holds the reason.
+    Skipped(String),
+}
+
 /// Creates the source's programs on the target, without replacing existing ones. `is_following` means that a job still writes to
 /// the target. In that case triggers and events on the target would repeat changes that are already replicated from the source.
 ///
@@ -43,6 +93,7 @@ pub(crate) async fn copy_programs(
     from: SchemaOnServer<'_>,
     to: SchemaOnServer<'_>,
     is_following: bool,
+    allows_stronger_definers: bool,
 ) -> Result<CopiedPrograms, Error> {
     let mut source = source_session::connect(from.database).await?;
     let mut target = Session::connect(to.database).await?;
@@ -92,20 +143,22 @@ pub(crate) async fn copy_programs(
             )),
         }
     }
-    source.close().await;
-    let account = current_user(&mut target).await?;
+    let mut definers = DefinerCheck {
+        source,
+        allows_stronger: allows_stronger_definers,
+        own: current_user(&mut target).await?,
+        compared: BTreeMap::new(),
+    };
     // A view may depend on another view or a function, so each pass retries the objects that the previous pass could not
     // create.
     loop {
         let count = pending.len();
         for (program, definition, _) in std::mem::take(&mut pending) {
-            match create(&mut target, &program, definition.clone(), &account).await {
-                Ok(Some(remark)) => report.created.push(format!("{}{remark}", definition.object)),
-                Ok(None) => report.skipped.push(format!(
-                    "{}: the target has a different definition under this name; to copy the source's definition, drop the object \
-                     on the target first",
-                    definition.object
-                )),
+            let object = &definition.object;
+            match create(&mut target, &program, definition.clone(), &mut definers).await {
+                Ok(ProgramOutcome::Created(remarks)) if remarks.is_empty() => report.created.push(object.to_string()),
+                Ok(ProgramOutcome::Created(remarks)) => report.created.push(format!("{object} ({})", remarks.join("; "))),
+                Ok(ProgramOutcome::Skipped(reason)) => report.skipped.push(format!("{object}: {reason}")),
                 Err(error) if error.is_connection_gone() => return Err(error),
                 Err(error) => pending.push((program, definition, reason(&error))),
             }
@@ -119,6 +172,7 @@ pub(crate) async fn copy_programs(
             .iter()
             .map(|(program, _, reason)| format!("{}: {reason}", program.object)),
     );
+    definers.source.close().await;
     target.close().await;
     Ok(report)
 }
@@ -139,14 +193,13 @@ pub(crate) async fn columns_checksum(of: SchemaOnServer<'_>) -> Result<Option<St
     Ok(checksum)
 }
 
-/// Creates a program and returns a remark for the report, which may be empty; `None` if the target already has a different
-/// object with that name. `own` is the account used on the target.
 async fn create(
     target: &mut Session,
     program: &ListedProgram,
     mut definition: ObjectDefinition,
-    own: &str,
-) -> Result<Option<String>, Error> {
+    definers: &mut DefinerCheck,
+) -> Result<ProgramOutcome, Error> {
+    let own = &definers.own.clone();
     target
         .execute(format!(
             "SET NAMES utf8mb4; SET SESSION sql_mode = ''; USE {}",
@@ -156,37 +209,49 @@ async fn create(
     if stored_programs::find(target, &definition.object).await?.is_some() {
         let text = stored_programs::show(target, &definition.object).await?.statement;
         let is_same = with_definer(&text, own) == with_definer(&definition.statement, own);
-        return Ok(is_same.then(|| " (it was already there)".to_owned()));
+        return Ok(if is_same {
+            ProgramOutcome::Created(vec!["it was already there".to_owned()])
+        } else {
+            let reason = "the target has a different definition under this name; to copy the source's definition, drop the \
+                object on the target first";
+            ProgramOutcome::Skipped(reason.to_owned())
+        });
     }
+    let definer = definition.definer();
     let user = |account: &str| account.rsplit_once('@').map(|(user, _)| user.to_owned());
-    let is_own = user(&program.definer) == user(own);
-    // Replace another user's definer with the copying account only if the code gains no privileges from that.
-    let gains_nothing =
-        user(&program.definer).as_deref() == Some("root") || !program.runs_as_definer && program.object.kind != ObjectKind::Event;
-    let keeps_definer = !is_own
+    let new_definer = if user(&definer) == user(own) { own } else { &definer };
+    let risk = definers.compare(target, &definer, new_definer).await?;
+    if let Some(refusal) = definers.refusal(risk.as_deref()) {
+        return Ok(refusal);
+    }
+    let mut remarks: Vec<String> = risk.into_iter().collect();
+    // Even with consent, the copying account never runs the code of an ordinary user.
+    let is_replaceable =
+        user(&definer).as_deref() == Some("root") || !program.runs_as_definer && program.object.kind != ObjectKind::Event;
+    let keeps_definer = new_definer != own
         && match stored_programs::create(target, &definition).await {
-            Err(error) if error.server_code() == Some(NEEDS_GLOBAL_PRIVILEGE) && gains_nothing => false,
+            Err(error) if error.server_code() == Some(NEEDS_GLOBAL_PRIVILEGE) && is_replaceable => {
+                let risk = format!("{own} would become its definer, because that account may not name {definer} as a definer");
+                if let Some(refusal) = definers.refusal(Some(&risk)) {
+                    return Ok(refusal);
+                }
+                false
+            }
             created => created.map(|()| true)?,
         };
-    let mut remarks = Vec::new();
     if !keeps_definer {
         definition.statement = with_definer(&definition.statement, own);
         stored_programs::create(target, &definition).await?;
-        remarks.extend((own != program.definer).then(|| format!("its definer is {own} instead of {}", program.definer)));
-    } else if lacks_account(target, &program.definer).await {
+        remarks.extend((*own != definer).then(|| format!("its definer is {own} instead of {definer}")));
+    } else if lacks_account(target, &definer).await {
         remarks.push(format!(
-            "its definer {} does not exist on the target, so the object cannot be used until you create that account",
-            program.definer
+            "its definer {definer} does not exist on the target, so the object cannot be used until you create that account"
         ));
     }
     if program.object.kind == ObjectKind::Event && program.runs_as_definer {
         remarks.push("disabled; enable it with ALTER EVENT when the target becomes the primary".to_owned());
     }
-    Ok(Some(if remarks.is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", remarks.join("; "))
-    }))
+    Ok(ProgramOutcome::Created(remarks))
 }
 
 async fn current_user(session: &mut Session) -> Result<String, Error> {

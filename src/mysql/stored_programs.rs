@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use itertools::Itertools;
 use regex::Regex;
 
-use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerObject};
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -196,9 +196,6 @@ pub(crate) async fn try_trigger(session: &mut Session, trial_schema: &str, defin
     let outcome = trial.await;
     outcome.and(session.execute(format!("DROP SCHEMA {schema}")).await.map(drop))
 }
-
-/// A regular expression for a name as SHOW CREATE quotes it.
-pub(crate) const QUOTED_NAME: &str = r#"(?:`(?:[^`]|``)*`|"(?:[^"]|"")*")"#;
 
 /// Whether `statement` begins with the `CREATE` clause for exactly this object, as `SHOW CREATE` prints it.
 fn creates(object: &ServerObject, statement: &str) -> bool {

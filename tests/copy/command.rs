@@ -42,6 +42,10 @@ impl CopyUser {
         let stock = ["--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"];
         let source = servers::start_series("8.4", &format!("{word}-old"), &[&stock, source_flags].concat());
         let target = servers::start_series("8.4", &format!("{word}-new"), &stock);
+        Self::between(word, source, target)
+    }
+
+    fn between(word: &str, source: Server, target: Server) -> Self {
         let cluster = TestCluster::builder(word).source(source).build();
         cluster.on_source(&SHOP);
         for server in [source, target] {
@@ -159,7 +163,8 @@ fn copy_includes_tables_and_stored_programs() {
     ]);
     user.cluster
         .run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
-    let renamed = output_text(&user.command(&format!("{}_2", user.url(user.target)), &[]).output().unwrap());
+    let mut renamed = user.command(&format!("{}_2", user.url(user.target)), &["--allow-stronger-definers"]);
+    let renamed = output_text(&renamed.output().unwrap());
     let skipped = [
         "procedure {}.sneaky",
         "procedure {}.dynamic",
@@ -174,6 +179,104 @@ fn copy_includes_tables_and_stored_programs() {
     );
     let definer = "SELECT DEFINER FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'quoted'";
     assert_eq!(user.on_target(definer), "me@%");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
+    let user = CopyUser::new("definers", &[]);
+    for server in [user.cluster.source, user.target] {
+        user.cluster.run(
+            &server,
+            &[
+                "CREATE USER web, app, member",
+                "CREATE ROLE reader",
+                "GRANT reader TO member",
+                "GRANT ALL ON {}.* TO web, app, member",
+            ],
+        );
+    }
+    user.cluster.run(
+        &user.target,
+        &["GRANT SELECT ON mysql.* TO web", "GRANT SELECT ON hr.* TO reader"],
+    );
+    user.cluster.on_source(&[
+        "USE {}",
+        "CREATE DEFINER = app PROCEDURE harmless() SELECT 1",
+        "CREATE DEFINER = member PROCEDURE by_role() SELECT 1",
+        "CREATE DEFINER = web PROCEDURE by_web() SELECT * FROM mysql.user",
+        "CREATE DEFINER = web SQL SECURITY INVOKER VIEW of_web AS SELECT 1",
+        "CREATE DEFINER = web TRIGGER for_web BEFORE DELETE ON audit FOR EACH ROW DO 1",
+        "CREATE DEFINER = web EVENT at_web ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
+    ]);
+    let copy = |flags: &[&str]| {
+        user.cluster.run(&user.target, &["DROP DATABASE IF EXISTS {}"]);
+        user.copy(flags)
+    };
+    let created = || {
+        user.on_target(
+            "SELECT GROUP_CONCAT(name ORDER BY name) FROM (\
+             SELECT ROUTINE_NAME AS name FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = '{}' \
+             UNION SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA = '{}' \
+             UNION SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}' \
+             UNION SELECT EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA = '{}') objects",
+        )
+    };
+    let output = copy(&[]);
+    assert_eq!(created(), "audited,best,harmless,nightly,place,totals", "{output:?}");
+    assert_output(output, 0, &["SELECT ON `mysql`.*", "--allow-stronger-definers"]);
+
+    assert_output(copy(&["--allow-stronger-definers"]), 0, &["SELECT ON `hr`.*"]);
+    assert_eq!(
+        created(),
+        "at_web,audited,best,by_role,by_web,for_web,harmless,nightly,of_web,place,totals"
+    );
+
+    // The copying account does not take the place of root.
+    user.cluster
+        .run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
+    assert_output(copy(&[]), 0, &["me@% would become its definer"]);
+    assert_eq!(created(), "");
+
+    // A comparison that could not run has not passed.
+    user.cluster.run(&user.target, &["GRANT ALL ON *.* TO me"]);
+    user.cluster
+        .on_source(&["REVOKE SELECT, UPDATE ON *.* FROM me", "GRANT SELECT ON {}.* TO me"]);
+    assert_output(copy(&[]), 0, &["cannot be compared"]);
+    assert_eq!(created(), "");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn definer_on_mariadb_has_the_privileges_of_its_roles_and_of_matching_hosts() {
+    let [source, target] = ["old", "new"].map(|name| servers::start_series("mariadb-11", name, &[]));
+    let user = CopyUser::between("maria_definers", source, target);
+    for server in [source, target] {
+        user.cluster.run(
+            &server,
+            &[
+                "CREATE USER app, member, web@localhost",
+                "CREATE ROLE reader",
+                "GRANT reader TO member",
+            ],
+        );
+    }
+    user.cluster.run(
+        &target,
+        &[
+            "CREATE USER web",
+            "GRANT SELECT ON pay.* TO web",
+            "GRANT SELECT ON hr.* TO reader",
+        ],
+    );
+    user.cluster.on_source(&[
+        "CREATE DEFINER = app PROCEDURE {}.harmless() SELECT 1",
+        "CREATE DEFINER = member PROCEDURE {}.by_role() SELECT 1",
+        "CREATE DEFINER = web@localhost PROCEDURE {}.by_host() SELECT 1",
+    ]);
+    assert_output(user.copy(&[]), 0, &["SELECT ON `hr`.*", "SELECT ON `pay`.*"]);
+    let routines = "SELECT GROUP_CONCAT(name ORDER BY name) FROM mysql.proc WHERE db = '{}'";
+    assert_eq!(user.on_target(routines), "harmless,place");
 }
 
 #[test]

@@ -290,7 +290,14 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
     assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.marks"), "0");
     sites.on_site(0, &["DROP PROCEDURE {}.p"]);
     for (job, to, seen) in [("0-1", 1, "it's 1"), ("0-1-back", 0, "it's 0,it's 1")] {
-        sites.cli(&["switch", job, "--objects"]);
+        if to == 0 {
+            // The first switch did not copy the global privileges of the trigger's definer.
+            sites.assert_refused(&["switch", job, "--objects"], "FILE ON *.*");
+            sites.assert_refused(&["switch", job, "--objects", "--check"], "--allow-stronger-definers");
+            sites.cli(&["switch", job, "--objects", "--allow-stronger-definers"]);
+        } else {
+            sites.cli(&["switch", job, "--objects"]);
+        }
         let insert = sites.expand(&format!("INSERT INTO {{}}.t VALUES ({to}, {to})"));
         sites.runtime.block_on(async {
             accounts::conn(sites.servers[to], "owner")
@@ -315,6 +322,24 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
     (0..2).for_each(|site| sites.on_site(site, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]));
     let carried = "SELECT GROUP_CONCAT(user, File_priv) FROM mysql.user WHERE user IN ('owner', 'administrator')";
     assert_eq!(sites.site_text(1, carried), "ownerN");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn switch_refuses_a_definer_that_is_stronger_on_the_target() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("stronger").site_tables().one_peer().build();
+    (0..2).for_each(|site| add_application(&sites, site, "web"));
+    sites.on_site(0, &["CREATE DEFINER = web PROCEDURE {}.spy() SELECT * FROM mysql.user"]);
+    sites.on_site(1, &["GRANT SELECT ON mysql.* TO web"]);
+    prepare_switch(&sites, true);
+    sites.assert_refused(&["switch", "0-1", "--objects"], "SELECT ON `mysql`.*");
+    let routines = "SELECT COUNT(*) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = '{}'";
+    assert_eq!(sites.site_text(1, routines), "0");
+    sites.on_site(1, &["REVOKE SELECT ON mysql.* FROM web"]);
+    sites.cli(&["switch", "0-1", "--objects"]);
+    assert_eq!(sites.site_text(1, routines), "1");
+    (0..2).for_each(|site| sites.on_site(site, &["DROP USER web"]));
 }
 
 #[test]

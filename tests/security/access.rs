@@ -6,7 +6,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use crate::support::cluster::TestCluster;
+use crate::support::job::JobFile;
 use crate::support::peers::{PeerGroup, peer_command};
+use crate::support::servers::servers;
 use crate::support::wait::until;
 
 fn text(output: &Output) -> String {
@@ -171,6 +174,73 @@ fn operator_can_submit_only_for_permitted_databases_and_tables() {
     }
     let own = new("", "new");
     assert!(!own.contains("PEER22"), "a table of his own is no question of access: {own}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn operator_cannot_write_to_rows_that_no_job_owns() {
+    let cluster = TestCluster::builder("owned").tables(&["t"]).one_peer().start();
+    cluster.on_source(&[
+        "CREATE TABLE {}.feed LIKE {}.t",
+        "CREATE TABLE {}.forged LIKE {}.t",
+        "INSERT INTO {}.forged VALUES (100, 'forged')",
+    ]);
+    cluster.on_target(&[
+        "CREATE TABLE {}.payroll LIKE {}.t",
+        "INSERT INTO {}.payroll VALUES (100, 'real')",
+    ]);
+    let peer = cluster.peers.any();
+    let token = String::from_utf8(peer.cli(&["token", "add", "ops", "--role", "operator"]).stdout).unwrap();
+    let job = |name: &str, table: &str, rule: &str| {
+        let job = JobFile {
+            source_site: None,
+            sink_site: None,
+            sink: "on_conflict = \"source-wins\"\n".to_owned(),
+            ..JobFile::new(name)
+        };
+        let file = cluster.write_job(&job, &[table]);
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace("[sink]", &format!("{rule}\n[sink]"))).unwrap();
+        // This gives the job's accounts their privileges.
+        cluster.cli(&["grants", &file]);
+        file
+    };
+    let submit = |file: &str, flags: &[&str]| {
+        let output = with_token(&peer.run_field("http"), token.trim(), &[&["submit", file], flags].concat());
+        if output.status.success() { Ok(()) } else { Err(text(&output)) }
+    };
+    let assert_refused = |file: &str, flags: &[&str], code: &str| {
+        let refusal = submit(file, flags).expect_err(file);
+        assert!(refusal.contains(code), "{refusal}");
+    };
+    let to_payroll = "to = { table = \"payroll\" }";
+    let merged = format!("{to_payroll}\nmerge = true");
+
+    assert_refused(&job("plain", "forged", to_payroll), &[], "existing rows");
+    assert_refused(&job("merged", "forged", &merged), &[], "PEER2211");
+    assert_refused(&job("later", "/later_.*/", &merged), &[], "PEER2211");
+    assert_refused(&job("owned", "forged", &merged), &["--update"], "PEER2211");
+    assert_refused(&job("adopted", "forged", ""), &["--adopt"], "PEER2202");
+
+    // The rows that an admin's job has found in a table do not become that job's rows.
+    cluster.cli(&["submit", &job("feed", "feed", &merged)]);
+    cluster.await_job_state("feed", "streaming");
+    assert_refused(&job("beside", "forged", to_payroll), &[], "PEER2211");
+    assert_refused(&job("feed", "forged", to_payroll), &["--update"], "PEER2211");
+    submit(
+        &job("feed", "feed", &format!("{merged}\n[link]\nrate = \"1 MB/s\"")),
+        &["--update"],
+    )
+    .unwrap();
+
+    // Two of the operator's jobs may share a table that holds only their rows.
+    for (name, table, filter) in [("low", "feed", "id < 100"), ("high", "forged", "id >= 100")] {
+        let rule = format!("where = \"{filter}\"\nto = {{ table = \"both\" }}");
+        submit(&job(name, table, &rule), &[]).unwrap();
+        cluster.await_job_state(name, "streaming");
+    }
+    assert_eq!(cluster.text(&servers().target, "SELECT v FROM {}.both"), "forged");
+    assert_eq!(cluster.text(&servers().target, "SELECT v FROM {}.payroll"), "real");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Access control, secrets, keys and the isolation of sites.
 
 mod access;
+mod grants;
 mod revocation;
 mod secrets;
 mod site_isolation;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::RemoteServer;
-use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject};
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
 use crate::core::cutover::state::{Cutover, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -26,6 +26,7 @@ pub(super) struct ServerPair<'a> {
     pub target: RemoteServer<'a>,
     spec: &'a JobSpec,
     schemas: Vec<String>,
+    definers: Vec<String>,
 }
 
 impl<'a> ServerPair<'a> {
@@ -35,6 +36,7 @@ impl<'a> ServerPair<'a> {
             target: RemoteServer::new(peer, spec, Task::Sink).at(&cutover.target),
             spec,
             schemas: cutover.schemas.clone(),
+            definers: cutover.definers.clone(),
         }
     }
 
@@ -73,6 +75,15 @@ impl<'a> ServerPair<'a> {
                 }
                 _ => {
                     let shown = self.source.ask(&ServerCommand::Show(object.clone())).await?;
+                    let definer = shown.definition.as_ref().map(ObjectDefinition::definer);
+                    if definer.is_some_and(|definer| !self.definers.contains(&definer)) {
+                        return Err(switch_refused(
+                            &self.spec.name,
+                            "its definer has changed since the check",
+                            "",
+                            "",
+                        ));
+                    }
                     shown.definition.map(if is_trial {
                         ServerCommand::TryTrigger
                     } else {

@@ -15,7 +15,7 @@ use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
-use crate::core::printable::abbreviated_list;
+use crate::core::printable::{abbreviated_list, one_line};
 use crate::core::scope::selection::choose_one;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::TableName;
@@ -162,6 +162,7 @@ impl Readiness<'_> {
                 self.check_fences(&source, &target);
                 self.recover_failback_hosts(&source, &target);
                 self.show_accounts().await;
+                self.check_definers(&source.survey).await;
                 self.cutover.was_source_writable = source.is_writable;
                 self.cutover.was_target_read_only = !target.is_writable;
                 (self.cutover.source, self.cutover.target) = (source.address, target.address);
@@ -404,6 +405,38 @@ impl Readiness<'_> {
                         .map(|shown| format!("The {account} gets only these privileges: {}.", shown.describe_privileges())),
                 ),
                 Err(fault) => return self.faults.push(fault),
+            }
+        }
+    }
+
+    /// Rejects the switch if a copied object would run with more privileges than it has on the source.
+    async fn check_definers(&mut self, source: &Inventory) {
+        for (definer, objects) in &source.definers {
+            let objects = format_objects(objects.iter().filter(|object| self.cutover.missing.contains(object)));
+            if objects.is_empty() {
+                continue;
+            }
+            let command = ServerCommand::ShowPrivileges(definer.clone());
+            let mut on_source = RemoteServer::new(self.peer, self.spec, Task::Source);
+            let mut on_target = RemoteServer::new(self.peer, self.spec, Task::Sink);
+            let gained = match tokio::try_join!(on_source.ask(&command), on_target.ask(&command)) {
+                Ok((source, target)) => target.privileges.gained_over(&source.privileges),
+                Err(fault) => return self.faults.push(fault),
+            };
+            self.cutover.definers.push(definer.clone());
+            let Some(gained) = gained else { continue };
+            let found = format!(
+                "{}, the definer of {objects}, has more privileges on the target: {gained}",
+                one_line(definer)
+            );
+            if self.cutover.options.allow_stronger_definers {
+                self.cutover.steps.push(format!("Note: {found}."));
+            } else {
+                self.refuse(
+                    &found,
+                    "definers that are no stronger on the target than on the source",
+                    "revoke those privileges on the target, or review the objects' code and add --allow-stronger-definers",
+                );
             }
         }
     }

@@ -102,7 +102,12 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
     found.await.expect("comparing names does not panic, and nobody cancels it")
 }
 
-async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, String> {
+/// Returns the other jobs that the target records as writers of this job's tables.
+pub(crate) async fn writers_of_target(
+    me: &PeerContext,
+    spec: &JobSpec,
+    own: &[JobTableInfo],
+) -> Result<Vec<OverlappingTable>, String> {
     let roster = me.roster().borrow().clone();
     let placed = JobRankings::new(spec, &roster, None, None);
     let (peer, _) = placed.sink.eligible.first().ok_or("no peer may run the sink")?;

@@ -52,6 +52,9 @@ pub struct CopyCommand {
     /// Discard the progress of an interrupted copy
     #[arg(long)]
     restart: bool,
+    /// Create views and stored programs even if their definer may have more privileges on the target
+    #[arg(long)]
+    allow_stronger_definers: bool,
     /// Format of the records for Kafka or standard output
     #[arg(long, value_parser = ["debezium-json", "canal-json", "maxwell-json"], hide_possible_values = true)]
     format: Option<String>,

@@ -325,7 +325,7 @@ impl<'a> CopyRun<'a> {
             database: spec.sink.endpoint(),
             schema: job.target_name(),
         };
-        let programs = copy_programs(from, to, self.flags.follow)
+        let programs = copy_programs(from, to, self.flags.follow, self.flags.allow_stronger_definers)
             .await
             .map_err(|error| CommandError::failed(error.fault()))?;
         programs

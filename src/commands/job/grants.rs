@@ -49,6 +49,14 @@ pub struct PrintGrants {
     #[arg(long, value_name = "USER", requires = "apply")]
     #[serde(skip)]
     pub admin_user: Option<String>,
+    /// Also allow row events, which are faster; on MariaDB, the account can then write to every schema
+    #[arg(long, requires = "apply")]
+    #[serde(skip)]
+    pub row_events: bool,
+    /// Send the administrator's stored password to this server, although it is not a known one; may be repeated
+    #[arg(long, value_name = "HOST:PORT", requires = "apply")]
+    #[serde(skip)]
+    pub trust_server: Vec<String>,
 }
 
 /// The argument of `grants`: the name of an existing job, or the text of a job file that need not have been submitted.
@@ -168,6 +176,8 @@ impl ResponseText for GrantsView {
             let _ = writeln!(text, "-- On the {side} of {}, {}:", self.name, account.address);
             for need in [
                 GrantRequirement::Always,
+                GrantRequirement::Unconfined,
+                GrantRequirement::RowEvents,
                 GrantRequirement::Sometimes,
                 GrantRequirement::CheckOnly,
             ] {

@@ -88,8 +88,13 @@ impl PeerCommand for Submit {
     const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        // `--no-check` requires an admin, because it also skips the check that keeps a job from writing to other jobs' tables.
-        let role = if self.no_check { Role::Admin } else { Role::Operator };
+        // `--no-check` also skips the check that keeps a job from writing to other jobs' tables, and `--adopt` takes over the rows
+        // of a job that the caller does not manage.
+        let role = if self.no_check || self.adopt {
+            Role::Admin
+        } else {
+            Role::Operator
+        };
         Access::write(role, AccessScope::Text)
     }
 

@@ -61,6 +61,10 @@ pub struct Switch {
     /// Copy the views, routines, triggers, events and accounts that the target lacks
     #[arg(long)]
     objects: bool,
+    /// Copy objects even if their definer has more privileges on the target
+    #[arg(long, requires = "objects")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    allow_stronger_definers: bool,
     /// Compare only the definitions, not the rows
     #[arg(long)]
     no_verify: bool,
@@ -122,6 +126,7 @@ impl PeerCommand for Switch {
             ("--abort", self.abort),
             ("--wait-for-quiet", self.wait_for_quiet),
             ("--objects", self.objects),
+            ("--allow-stronger-definers", self.allow_stronger_definers),
             ("--no-verify", self.no_verify),
             ("--no-failback", self.no_failback),
         ];
@@ -232,6 +237,7 @@ impl Switch {
             timeout_ms: self.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
             wait_for_quiet: self.wait_for_quiet,
             objects: self.objects,
+            allow_stronger_definers: self.allow_stronger_definers,
             no_verify: self.no_verify,
             no_failback: self.no_failback,
             has_hook: self.has_hook,

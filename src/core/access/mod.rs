@@ -5,5 +5,6 @@ pub mod caller;
 pub mod job_pattern;
 pub(crate) mod revocation;
 pub mod role;
+pub(crate) mod row_ownership;
 pub mod secret_policy;
 pub mod token;

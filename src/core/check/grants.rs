@@ -3,16 +3,20 @@
 //! Derived from the job file alone, because the accounts may not exist yet. `mysql::preflight` checks privileges against the same
 //! lists, and the tests run the printed statements, so the output, the checks and the actual requirements cannot drift apart.
 
+use std::fmt;
+
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::cutover::failback::failback;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::filter::expr::name_sql;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint, address};
 use crate::core::kafka::commands::acl_commands;
 use crate::core::scope::protected_schemas::{shadow_schema, trial_schema};
-use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
+use crate::core::scope::selection::{NamePattern, SYSTEM_SCHEMAS, TableRule, rules_of};
 
 /// Privileges needed to read the binlog and query its current position.
 pub const BINLOG_PRIVILEGES: [&str; 2] = ["REPLICATION SLAVE", "REPLICATION CLIENT"];
@@ -25,14 +29,21 @@ pub const DEFINITION_PRIVILEGES: [&str; 5] = ["CREATE", "ALTER", "INDEX", "DROP"
 /// instead of setting a known password.
 const PASSWORD: &str = "<password>";
 const EVERYTHING: &str = "*.*";
+/// How to change a job whose grants would include a system schema.
+pub(crate) const NARROW_PATTERN_FIX: &str = "name the schemas in [[tables]] and in `to`, as in schema = \"/shop|crm/\", or begin \
+    each pattern with a prefix that no system schema has, as in \"/shop_.*/\"";
 const LABELS_REASON: &str =
     "only to read ENUM and SET values that contain an emoji or a question mark, on servers such as MySQL 8.0";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GrantRequirement {
-    /// Without this grant, the job fails or runs more slowly.
+    /// Needed, and gives no write access outside the job's schemas. `--apply` runs only these statements by default.
     Always,
+    /// Needed on the job's schemas, but the job's patterns cannot be expressed without including a system schema.
+    Unconfined,
+    /// Lets the job send row events, which MariaDB applies without checking any table privilege.
+    RowEvents,
     /// Needed only if the statement's stated reason applies.
     Sometimes,
     /// Needed only by `peer check`, which otherwise reports what it could not inspect.
@@ -80,7 +91,7 @@ impl JobGrants {
     pub fn for_switch(spec: &JobSpec) -> Self {
         use GrantRequirement::Always;
         let Self { mut source, mut target } = Self::new(&failback(spec, StartPoint::Now));
-        let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().map(target_scope));
+        let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().flat_map(target_scopes));
         for account in [&mut source, &mut target] {
             account.statements.drain(..2);
             account
@@ -108,7 +119,7 @@ impl JobGrants {
             for scope in ["mysql.*", "performance_schema.*"] {
                 account.grant(Always, "SELECT", scope, reason);
             }
-            account.grant_for_objects(&schemas, &schema_scope(&trial_schema(spec.sink.meta_schema())));
+            account.grant_for_objects(&schemas, &GrantScope::Schema(trial_schema(spec.sink.meta_schema())));
         }
         Self {
             source: target,
@@ -123,13 +134,13 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     if !spec.source.endpoint.ignores_binlog {
         account.grant(Always, &BINLOG_PRIVILEGES.join(", "), EVERYTHING, "reads the binary log");
     }
-    for scope in scopes(rules.iter().map(table_scope)) {
-        account.grant(Always, "SELECT", &scope, "reads rows and definitions");
+    for scope in scopes(rules.iter().flat_map(source_scopes)) {
+        account.require("SELECT", &scope, "reads rows and definitions");
     }
-    let meta_schema = schema_scope(spec.sink.meta_schema());
+    let meta_schema = GrantScope::Schema(spec.sink.meta_schema().to_owned());
     let reason = "finds jobs that write to this server, to detect circular replication";
-    account.grant(Always, "SELECT", &meta_schema, reason);
-    let schemas = scopes(rules.iter().map(|rule| pattern_scope(&rule.which.schema)));
+    account.require("SELECT", &meta_schema, reason);
+    let schemas = scopes(rules.iter().flat_map(|rule| schema_scopes(&rule.which.schema)));
     if matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {
         for scope in &schemas {
             let reason = "only for non-InnoDB tables, and for tables that have neither a primary key nor a unique key of NOT NULL \
@@ -175,26 +186,27 @@ fn kafka_target(sink: &KafkaSink) -> AccountGrants {
 }
 
 fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
-    use GrantRequirement::{Always, CheckOnly, Sometimes};
+    use GrantRequirement::{Always, CheckOnly, RowEvents, Sometimes};
     let mut account = AccountGrants::new(&sink.endpoint);
     let tables = [&ROW_PRIVILEGES[..], &DEFINITION_PRIVILEGES].concat().join(", ");
     let reason = "writes rows, creates and alters tables, and finds triggers and events that would also write to these tables";
-    for scope in scopes(rules.iter().map(target_scope)) {
-        let wide = "; the job file names no specific schema: to restrict access, grant these privileges on each schema instead";
-        let reason = format!("{reason}{}", if scope == EVERYTHING { wide } else { "" });
-        account.grant(Always, &format!("{tables}, TRIGGER, EVENT"), &scope, &reason);
+    for scope in scopes(rules.iter().flat_map(target_scopes)) {
+        account.require(&format!("{tables}, TRIGGER, EVENT"), &scope, reason);
     }
-    let meta_schema = &sink.meta_schema;
-    account.grant(Always, &tables, &schema_scope(meta_schema), "stores the job's progress");
-    let shadows = schema_scope(&shadow_schema(meta_schema));
-    account.grant(Always, &tables, &shadows, "tests DDL on empty tables first");
-    for scope in scopes(rules.iter().map(target_scope).chain([shadows])) {
+    let meta_schema = GrantScope::Schema(sink.meta_schema.clone());
+    account.require(&tables, &meta_schema, "stores the job's progress");
+    let shadows = GrantScope::Schema(shadow_schema(&sink.meta_schema));
+    account.require(&tables, &shadows, "tests DDL on empty tables first");
+    for scope in scopes(rules.iter().flat_map(target_scopes).chain([shadows])) {
         account.grant(Sometimes, "CREATE TEMPORARY TABLES", &scope, LABELS_REASON);
     }
     // Older servers lack these privileges, so they are wrapped in version comments, which those servers ignore.
-    let global = "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */ /*!80018 , REPLICATION_APPLIER */ /*M! , BINLOG REPLAY */";
-    let reason = "runs DDL under the source's session settings, and writes rows as row events, which is faster";
-    account.grant(Always, global, EVERYTHING, reason);
+    let reason = "runs DDL under the source's session settings";
+    account.grant(Always, "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */", EVERYTHING, reason);
+    let replay = "USAGE /*!80018 , REPLICATION_APPLIER */ /*M! , BINLOG REPLAY */";
+    let reason = "only with --row-events: writes rows as row events, which is faster; on MariaDB, the account can then write to \
+        every schema";
+    account.grant(RowEvents, replay, EVERYTHING, reason);
     if sink.reverse_job.is_some() {
         account.grant(
             Always,
@@ -223,7 +235,7 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
 }
 
 /// Returns the `GRANT` scopes that an account needs to see every table that the job's patterns can match.
-pub fn pattern_scopes(spec: &JobSpec) -> Vec<String> {
+pub(crate) fn pattern_scopes(spec: &JobSpec) -> Vec<GrantScope> {
     let rules = rules_of(&spec.tables, &spec.selection);
     let is_pattern = |rule: &&TableRule| {
         !matches!(
@@ -231,7 +243,12 @@ pub fn pattern_scopes(spec: &JobSpec) -> Vec<String> {
             (NamePattern::Exact(_), Some(NamePattern::Exact(_)))
         )
     };
-    scopes(rules.iter().filter(is_pattern).map(|rule| pattern_scope(&rule.which.schema)))
+    scopes(
+        rules
+            .iter()
+            .filter(is_pattern)
+            .flat_map(|rule| schema_scopes(&rule.which.schema)),
+    )
 }
 
 impl AccountGrants {
@@ -255,7 +272,7 @@ impl AccountGrants {
         }
     }
 
-    fn grant(&mut self, need: GrantRequirement, privileges: &str, scope: &str, reason: &str) {
+    fn grant(&mut self, need: GrantRequirement, privileges: &str, scope: impl fmt::Display, reason: &str) {
         self.statements.push(GrantStatement {
             sql: format!("GRANT {privileges} ON {scope} TO {}", self.account),
             need,
@@ -263,7 +280,44 @@ impl AccountGrants {
         });
     }
 
-    fn grant_for_objects(&mut self, schemas: &[String], trial_schema: &str) {
+    /// Adds privileges that the job needs on a scope that comes from the job file.
+    fn require(&mut self, privileges: &str, scope: &GrantScope, reason: &str) {
+        if scope.includes_system_schema() {
+            let reason =
+                format!("{reason}; this scope includes a system schema, so grant these on each schema of the job instead");
+            self.grant(GrantRequirement::Unconfined, privileges, scope, &reason);
+        } else {
+            self.grant(GrantRequirement::Always, privileges, scope, reason);
+        }
+    }
+
+    /// Returns the `GRANT` statements that `peer grants --apply` runs.
+    ///
+    /// # Errors
+    /// The job needs a grant that would include a system schema.
+    pub(crate) fn to_apply(&self, with_row_events: bool) -> Result<Vec<String>, Fault> {
+        let mut applied = Vec::new();
+        // The first two statements would create the account and replace its password.
+        for GrantStatement { sql, need, .. } in self.statements.iter().skip(2) {
+            match need {
+                GrantRequirement::Always => applied.push(sql.clone()),
+                GrantRequirement::RowEvents if with_row_events => applied.push(sql.clone()),
+                GrantRequirement::RowEvents | GrantRequirement::Sometimes | GrantRequirement::CheckOnly => {}
+                GrantRequirement::Unconfined => {
+                    return Err(Fault::new(
+                        ErrorCode::GrantOnSystemSchema,
+                        format!("account {} on {}", self.account, self.address),
+                        format!("the job's patterns need `{sql}`, which includes a system schema"),
+                        "grants on user schemas only",
+                        NARROW_PATTERN_FIX,
+                    ));
+                }
+            }
+        }
+        Ok(applied)
+    }
+
+    fn grant_for_objects(&mut self, schemas: &[GrantScope], trial_schema: &GrantScope) {
         use GrantRequirement::Sometimes;
         let reason = "only for --objects: creates views, routines, triggers and events";
         for scope in schemas {
@@ -313,51 +367,71 @@ impl AccountGrants {
     }
 }
 
-/// Removes duplicate scopes. `*.*` subsumes all others.
-fn scopes(found: impl Iterator<Item = String>) -> Vec<String> {
-    let scopes: Vec<String> = found.unique().collect();
-    if scopes.iter().any(|scope| scope == EVERYTHING) {
-        return vec![EVERYTHING.to_owned()];
-    }
-    scopes
+/// What follows `ON` in a `GRANT` statement.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum GrantScope {
+    Table(String, String),
+    Schema(String),
+    /// All schemas whose names begin with this text, which may be empty.
+    Prefix(String),
 }
 
-/// Returns the `GRANT` scope that a rule reads on the source: a single table if the rule names exactly one.
-fn table_scope(rule: &TableRule) -> String {
+impl GrantScope {
+    /// Names are compared without regard to case, as some servers do.
+    pub(crate) fn includes_system_schema(&self) -> bool {
+        SYSTEM_SCHEMAS.iter().any(|system| match self {
+            Self::Table(schema, _) | Self::Schema(schema) => *system == schema.trim_end().to_lowercase(),
+            Self::Prefix(prefix) => system.starts_with(&prefix.to_lowercase()),
+        })
+    }
+}
+
+impl fmt::Display for GrantScope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Table(schema, table) => write!(f, "{}.{}", name_sql(schema), name_sql(table)),
+            Self::Schema(schema) => write!(f, "{}.*", name_sql(&schema_pattern(schema))),
+            Self::Prefix(prefix) if prefix.is_empty() => f.write_str(EVERYTHING),
+            Self::Prefix(prefix) => write!(f, "{}.*", name_sql(&format!("{}%", schema_pattern(prefix)))),
+        }
+    }
+}
+
+fn scopes(found: impl Iterator<Item = GrantScope>) -> Vec<GrantScope> {
+    found.unique().collect()
+}
+
+/// Returns the scopes that a rule reads on the source: a single table if the rule names exactly one.
+fn source_scopes(rule: &TableRule) -> Vec<GrantScope> {
     match (&rule.which.schema, &rule.which.table) {
-        (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => format!("{}.{}", name_sql(schema), name_sql(table)),
-        (schema, _) => pattern_scope(schema),
+        (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => vec![GrantScope::Table(schema.clone(), table.clone())],
+        (schema, _) => schema_scopes(schema),
     }
 }
 
-/// Returns the `GRANT` scope that a rule writes to. The scope is a whole schema, because the job repeats the source's table
-/// renames on the target, and so needs privileges on table names that are not known in advance.
-fn target_scope(rule: &TableRule) -> String {
-    match (&rule.to.schema, &rule.which.schema) {
-        (Some(template), _) => match template.split_once('$') {
-            None => schema_scope(template),
-            Some((prefix, _)) => prefix_scope(prefix),
-        },
-        (None, schema) => pattern_scope(schema),
-    }
+/// Returns the scopes that a rule writes to. They are whole schemas, because the job repeats the source's table renames on the
+/// target, and so needs privileges on table names that are not known in advance.
+fn target_scopes(rule: &TableRule) -> Vec<GrantScope> {
+    let Some(template) = &rule.to.schema else {
+        return schema_scopes(&rule.which.schema);
+    };
+    vec![match template.split_once('$') {
+        None => GrantScope::Schema(template.clone()),
+        Some((prefix, _)) => GrantScope::Prefix(prefix.to_owned()),
+    }]
 }
 
-fn pattern_scope(schema: &NamePattern) -> String {
-    match schema {
-        NamePattern::Exact(schema) => schema_scope(schema),
-        NamePattern::Regex(inner) => prefix_scope(literal_prefix(inner.text())),
-    }
-}
-
-/// Returns the `GRANT` scope for a whole schema, with the wildcards `_` and `%` escaped.
-fn schema_scope(schema: &str) -> String {
-    format!("{}.*", name_sql(&schema_pattern(schema)))
-}
-
-fn prefix_scope(prefix: &str) -> String {
-    match prefix {
-        "" => EVERYTHING.to_owned(),
-        prefix => format!("{}.*", name_sql(&format!("{}%", schema_pattern(prefix)))),
+fn schema_scopes(schema: &NamePattern) -> Vec<GrantScope> {
+    let expression = match schema {
+        NamePattern::Exact(schema) => return vec![GrantScope::Schema(schema.clone())],
+        NamePattern::Regex(regex) => regex.text(),
+    };
+    let enclosed = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    let names = enclosed.unwrap_or(expression).split('|');
+    if names.clone().all(|name| !name.is_empty() && literal_prefix(name) == name) {
+        names.map(|name| GrantScope::Schema(name.to_owned())).collect()
+    } else {
+        vec![GrantScope::Prefix(literal_prefix(expression).to_owned())]
     }
 }
 
@@ -435,12 +509,48 @@ mod tests {
             ("shop", None, "`shop`.*", "`shop`.*"),
             ("/shop_(.*)/", Some("dr_$1"), "`shop\\_%`.*", "`dr\\_%`.*"),
             ("/shops?/", Some("all"), "`shop%`.*", "`all`.*"),
-            ("/a|b/", None, "*.*", "*.*"),
+            ("/a|b_c/", None, "`a`.*, `b\\_c`.*", "`a`.*, `b\\_c`.*"),
+            ("/(a|b)/", Some("dr_$1"), "`a`.*, `b`.*", "`dr\\_%`.*"),
+            ("/(a)|(b.*)/", None, "*.*", "*.*"),
             ("/.*/", None, "*.*", "*.*"),
         ] {
             let rule = rule(schema, to);
-            assert_eq!(table_scope(&rule), read, "{schema}");
-            assert_eq!(target_scope(&rule), written, "{schema}");
+            assert_eq!(source_scopes(&rule).iter().join(", "), read, "{schema}");
+            assert_eq!(target_scopes(&rule).iter().join(", "), written, "{schema}");
         }
+    }
+
+    #[test]
+    fn scope_includes_system_schema_by_name_or_prefix() {
+        let prefix = |text: &str| GrantScope::Prefix(text.to_owned());
+        let schema = |text: &str| GrantScope::Schema(text.to_owned());
+        for scope in [
+            prefix(""),
+            prefix("M"),
+            prefix("sys"),
+            prefix("performance_"),
+            schema("MySQL"),
+        ] {
+            assert!(scope.includes_system_schema(), "{scope}");
+        }
+        // Wildcards in a name are escaped, so they match only themselves.
+        for scope in [prefix("my_"), prefix("mysql_"), prefix("%"), schema("my"), schema("mysq_")] {
+            assert!(!scope.includes_system_schema(), "{scope}");
+        }
+    }
+
+    #[test]
+    fn applied_global_privileges_allow_no_writes() {
+        let mut job = spec("orders");
+        job.tables = vec![TableName::new("shop", "orders")];
+        let JobGrants { source, target } = JobGrants::new(&job);
+        let applied = [source.to_apply(false).unwrap(), target.to_apply(false).unwrap()].concat();
+        let global: Vec<&str> = applied.iter().filter_map(|sql| Some(sql.split_once(" ON *.* ")?.0)).collect();
+        let safe = [
+            "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
+            "GRANT USAGE /*M! , SLAVE MONITOR */",
+            "GRANT USAGE /*!80014 , SESSION_VARIABLES_ADMIN */",
+        ];
+        assert_eq!(global, safe);
     }
 }

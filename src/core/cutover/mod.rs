@@ -4,6 +4,7 @@ pub(crate) mod decision;
 pub(crate) mod definers;
 pub(crate) mod failback;
 pub(crate) mod machine;
+pub(crate) mod privileges;
 pub(crate) mod server_command;
 #[cfg(test)]
 mod simulation_tests;

@@ -5,10 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::LazyLock;
 
 use itertools::Itertools;
+use regex::Regex;
 use serde::{Deserialize, Serialize};
 
+use crate::core::cutover::privileges::AccountPrivileges;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::printable::one_line;
 use crate::core::stream::transaction_set::TransactionSet;
@@ -32,6 +35,8 @@ pub enum ServerCommand {
     FindWriters(Vec<String>),
     /// Returns an account and its privileges on these schemas.
     ShowAccount(ServerObject, Vec<String>),
+    /// Returns all privileges of a definer, given as `user@host`.
+    ShowPrivileges(String),
     /// Creates a stored program unless it exists. An event is created disabled.
     Create(ObjectDefinition),
     /// Tests a trigger by creating it on an empty copy of its table, and then drops both.
@@ -65,6 +70,7 @@ impl ServerCommand {
             | Self::Survey(_)
             | Self::Show(_)
             | Self::ShowAccount(..)
+            | Self::ShowPrivileges(_)
             | Self::ReadCounters(_)
             | Self::FindWriters(_) => "switch-inspect",
             Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) => "switch-create",
@@ -79,7 +85,7 @@ impl ServerCommand {
     /// Returns the schemas that the command reads or changes.
     pub fn schemas(&self) -> Vec<&str> {
         match self {
-            Self::Inspect | Self::ReadProgress(_) | Self::Retire(..) => Vec::new(),
+            Self::Inspect | Self::ReadProgress(_) | Self::Retire(..) | Self::ShowPrivileges(_) => Vec::new(),
             Self::Survey(schemas) | Self::ReadCounters(schemas) | Self::FindWriters(schemas) | Self::ShowAccount(_, schemas) => {
                 schemas.iter().map(String::as_str).collect()
             }
@@ -101,7 +107,7 @@ impl ServerCommand {
     pub fn is_unconfined(&self) -> bool {
         matches!(
             self,
-            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) | Self::ShowAccount(..)
+            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) | Self::ShowAccount(..) | Self::ShowPrivileges(_)
         )
     }
 }
@@ -144,6 +150,8 @@ pub struct ServerReply {
     pub definition: Option<ObjectDefinition>,
     /// The result of a `ShowAccount` command; otherwise `None`.
     pub account: Option<Box<AccountDefinition>>,
+    /// The result of a `ShowPrivileges` command; otherwise empty.
+    pub privileges: AccountPrivileges,
     pub counters: Vec<(TableName, u64)>,
     pub has_writers: bool,
 }
@@ -153,6 +161,8 @@ pub struct ServerReply {
 pub struct Inventory {
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
+    /// The stored programs in the schemas, by definer.
+    pub definers: BTreeMap<String, Vec<ServerObject>>,
     /// The enabled events, and the accounts that use the schemas.
     pub active: Vec<ServerObject>,
     /// The base tables in the schemas.
@@ -232,6 +242,26 @@ pub struct ObjectDefinition {
     pub statement: String,
 }
 
+/// A regular expression for a name as SHOW CREATE quotes it.
+pub(crate) const QUOTED_NAME: &str = r#"(?:`(?:[^`]|``)*`|"(?:[^"]|"")*")"#;
+
+impl ObjectDefinition {
+    /// Returns the definer that the statement names, as `user@host`; empty if it names none. The definer in an earlier listing
+    /// may be outdated, because the object can be replaced at any time.
+    pub(crate) fn definer(&self) -> String {
+        static HEAD: LazyLock<Regex> = LazyLock::new(|| {
+            let pattern = format!(r"\ACREATE (?:ALGORITHM=[A-Z]+ )?DEFINER=({QUOTED_NAME})@({QUOTED_NAME}) ");
+            Regex::new(&pattern).expect("a valid pattern")
+        });
+        let unquoted = |name: &str| {
+            let quote = &name[..1];
+            name[1..name.len() - 1].replace(&quote.repeat(2), quote)
+        };
+        let names = HEAD.captures(&self.statement).map(|head| head.extract::<2>().1);
+        names.map(|names| names.map(unquoted).join("@")).unwrap_or_default()
+    }
+}
+
 /// An account with its privileges on the job's schemas, including those granted through roles. Global and administrative
 /// privileges are excluded.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -283,5 +313,31 @@ impl AccountDefinition {
         Some(rights.collect::<Vec<_>>().join("; "))
             .filter(|rights| !rights.is_empty())
             .unwrap_or_else(|| "no rights".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn definer_is_read_from_the_header_only() {
+        for (statement, definer) in [
+            ("CREATE ALGORITHM=MERGE DEFINER=`a``b`@`%` VIEW `v`", "a`b@%"),
+            ("CREATE DEFINER=\"a\"@\"h\" PROCEDURE \"p\"() DO 1", "a@h"),
+            ("CREATE PROCEDURE `p`() DO 'CREATE DEFINER=`a`@`%` '", ""),
+        ] {
+            let definition = ObjectDefinition {
+                object: ServerObject {
+                    kind: ObjectKind::Procedure,
+                    scope: "shop".into(),
+                    name: "p".into(),
+                    table: None,
+                },
+                settings: Vec::new(),
+                statement: statement.into(),
+            };
+            assert_eq!(definition.definer(), definer);
+        }
     }
 }

@@ -25,6 +25,9 @@ pub struct CutoverOptions {
     pub wait_for_quiet: bool,
     /// Whether views, routines, triggers, events and accounts are migrated to the target.
     pub objects: bool,
+    /// Objects are migrated even if their definer has more privileges on the target.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_stronger_definers: bool,
     pub no_verify: bool,
     /// No job is started in the other direction.
     pub no_failback: bool,
@@ -112,6 +115,9 @@ pub(crate) struct Cutover {
     pub has_lost_source: bool,
     /// The objects that must be created on the target.
     pub missing: Vec<ServerObject>,
+    /// The definers that the objects in `missing` may have, as `user@host`. Their privileges have been compared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub definers: Vec<String>,
     /// The events that are to run on the target instead of the source.
     pub events: Vec<ServerObject>,
     /// The time just before writes were blocked, in milliseconds since 1970.

@@ -49,6 +49,8 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<In
     let programs = stored_programs::list(session, "NOT IN ('mysql', 'sys')").await?;
     for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
         inventory.objects.push(program.object.clone());
+        let defined = inventory.definers.entry(program.definer.clone()).or_default();
+        defined.push(program.object.clone());
         inventory
             .active
             .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));

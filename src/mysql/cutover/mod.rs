@@ -16,7 +16,7 @@ use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::counters;
 use crate::mysql::source::binlog::positions::{self, parse_set};
-use crate::mysql::{credentials, stored_programs};
+use crate::mysql::{credentials, grants, stored_programs};
 
 /// Session settings. `lock_wait_timeout` is short, because applications queue behind a statement that waits for a lock.
 /// `wait_timeout` is short, so that the server ends the session of a frozen peer and releases its locks.
@@ -80,6 +80,7 @@ async fn execute(
         ServerCommand::ShowAccount(account, schemas) => {
             answer.account = Some(Box::new(accounts::show(session, account, schemas).await?))
         }
+        ServerCommand::ShowPrivileges(definer) => answer.privileges = grants::of_definer(session, definer).await?,
         ServerCommand::Create(definition) => stored_programs::create(session, definition).await?,
         ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
         ServerCommand::TryTrigger(definition) => {

@@ -14,6 +14,7 @@ use crate::core::stream::schema_change::DdlSession;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::flavor::hosting::Hosting;
+use crate::mysql::quote;
 
 pub mod hosting;
 
@@ -243,6 +244,15 @@ impl Flavor {
             "CONNECTION_ADMIN" if self.is_mariadb() => Some("READ_ONLY ADMIN"),
             "CONNECTION_ADMIN" | "SYSTEM_VARIABLES_ADMIN" | "SET_USER_ID" => Some("SUPER"),
             _ => Some(name),
+        }
+    }
+
+    /// Returns the SQL name of an account or role in `mysql.user`. MariaDB's roles have no host.
+    pub(crate) fn grantee(self, user: &str, host: &str) -> String {
+        if self.is_mariadb() && host.is_empty() {
+            quote::identifier(user)
+        } else {
+            format!("{}@{}", quote::identifier(user), quote::identifier(host))
         }
     }
 

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::grants::pattern_scopes;
+use crate::core::check::grants::{GrantScope, NARROW_PATTERN_FIX, pattern_scopes};
 use crate::core::check::report::TableFacts;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -420,8 +422,17 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
 pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
     let hidden = pattern_scopes(spec)
         .into_iter()
-        .filter(|scope| !grants.has_scope("SELECT", scope));
-    let fixes: Vec<String> = hidden.map(|scope| grant("SELECT", &scope, grants)).collect();
+        .filter(|scope| !grants.has_scope("SELECT", &scope.to_string()));
+    let fix = |scope: GrantScope| {
+        if scope.includes_system_schema() {
+            format!("-- {NARROW_PATTERN_FIX}")
+        } else {
+            grant("SELECT", &scope.to_string(), grants)
+        }
+    };
+    // The comment comes last, so that it hides no statement.
+    let mut fixes: Vec<String> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
+    fixes.dedup();
     let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
     (!fixes.is_empty()).then(|| {
         inconclusive(
