@@ -53,7 +53,7 @@ impl Dba {
         fs::write(self.home.path().join("job.toml"), self.cluster.expand(&text)).unwrap();
     }
 
-    /// Returns standard output, or standard error if the command fails.
+    /// Returns standard output, or all output if the command fails.
     fn run(&self, args: &[&str]) -> Result<String, String> {
         let mut command = self.cluster.peers.any().command(args);
         command
@@ -65,7 +65,7 @@ impl Dba {
         if output.status.success() {
             Ok(String::from_utf8(output.stdout).unwrap())
         } else {
-            Err(String::from_utf8(output.stderr).unwrap())
+            Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
         }
     }
 
@@ -210,7 +210,7 @@ fn missing_secret_error_names_a_command_that_works_for_a_target() {
     fs::set_permissions(&password, fs::Permissions::from_mode(0o600)).unwrap();
     fs::remove_file(secret).unwrap();
 
-    let refusal = dba.run(&["submit", "job.toml"]).expect_err("the secret is missing");
+    let refusal = dba.run(&["check", "job.toml"]).expect_err("the secret is missing");
     let command = format!("secret set dst --for 127.0.0.1:{} --use write", servers().target.port);
     assert!(refusal.split_whitespace().join(" ").contains(&command), "{refusal}");
     let data_dir = dba.cluster.peers.any().data_dir();

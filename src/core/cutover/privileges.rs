@@ -49,8 +49,12 @@ impl AccountPrivileges {
     fn includes(&self, privilege: &str, object: &str) -> bool {
         let has = |privilege: &str, object: &str| self.granted.contains(&(privilege.to_owned(), object.to_owned()));
         let is_part_of_all = !matches!(privilege, "GRANT OPTION" | "PROXY");
-        let has_on = |object| has(privilege, object) || is_part_of_all && has("ALL PRIVILEGES", object);
-        object != GLOBAL && has_on(object) || !self.restricted.contains(privilege) && has_on(GLOBAL)
+        let has_on = |object: &str| has(privilege, object) || is_part_of_all && has("ALL PRIVILEGES", object);
+        if !self.restricted.contains(privilege) && has_on(GLOBAL) {
+            return true;
+        }
+        // A grant on `my_shop` is a pattern that includes `my\_shop`, which is how a switch copies it.
+        object != GLOBAL && (has_on(object) || !object.contains(r"\\") && has_on(&object.replace(r"\_", "_")))
     }
 }
 
@@ -83,6 +87,14 @@ mod tests {
         ] {
             assert_eq!(gained(&source, privilege, object), Some(format!("{privilege} ON {object}")));
         }
+    }
+
+    #[test]
+    fn wildcard_includes_its_escaped_form_but_not_the_reverse() {
+        let pattern = account(&[("SELECT", "`my_shop`.*")]);
+        let exact = account(&[("SELECT", r"`my\_shop`.*")]);
+        assert_eq!(exact.gained_over(&pattern), None);
+        assert!(pattern.gained_over(&exact).is_some());
     }
 
     #[test]
