@@ -12,6 +12,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::core::cutover::privileges::AccountPrivileges;
+use crate::core::default_value::is_default;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::printable::one_line;
 use crate::core::stream::transaction_set::TransactionSet;
@@ -151,6 +152,7 @@ pub struct ServerReply {
     /// The result of a `ShowAccount` command; otherwise `None`.
     pub account: Option<Box<AccountDefinition>>,
     /// The result of a `ShowPrivileges` command; otherwise empty.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub privileges: AccountPrivileges,
     pub counters: Vec<(TableName, u64)>,
     pub has_writers: bool,
@@ -162,6 +164,7 @@ pub struct Inventory {
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
     /// The stored programs in the schemas, by definer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub definers: BTreeMap<String, Vec<ServerObject>>,
     /// The enabled events, and the accounts that use the schemas.
     pub active: Vec<ServerObject>,
