@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
+use peer::core::job::record::JobRecord;
+use peer::core::stable_hash::hex256;
 use serde_json::{Value, json};
 
 use crate::support::accounts::PASSWORD;
@@ -126,6 +128,37 @@ fn restore_does_not_undo_revocations() {
     run(peer, "token remove ci");
     restore(peer, " --tokens");
     assert!(!is_valid(peer));
+}
+
+#[test]
+#[ignore = "starts real peers"]
+fn restore_refuses_records_that_no_command_could_have_written() {
+    let mut peers = PeerGroup::new("forged_snapshot");
+    let peer = peers.add("one", "dc1", &[]);
+    let saved = fs::read_to_string(save(peer)).unwrap();
+    let group = |name: &str| {
+        let group = json!({ "name": name, "members": { "m": ["h", 1] }, "primary": "m", "version": 1 });
+        json!([format!("{:020}", 1), group])
+    };
+    for (name, field, value) in [
+        ("group:a b", "group", group("a b")),
+        ("group:a", "group", group("b")),
+        ("orders", "incarnation", json!(u64::MAX - 1)),
+    ] {
+        let mut record = json!(JobRecord::default());
+        record["name"] = name.into();
+        record[field] = value;
+        let mut snapshot: Value = serde_json::from_str(saved.split_once('\n').unwrap().1).unwrap();
+        snapshot["records"] = json!([record]);
+        let body = format!("{snapshot}\n");
+        let file = write(
+            peer,
+            "forged.snap",
+            &format!("peer-snapshot 1 sha256:{}\n{body}", hex256(body.as_bytes())),
+        );
+        let refusal = try_run(peer, &format!("cluster snapshot restore {file}")).expect_err(name);
+        assert!(refusal.contains("PEER2110"), "{refusal}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::support::peers::{PeerGroup, peer_command};
+use crate::support::peers::{PeerGroup, TestPeer, peer_command};
 use crate::support::wait::until;
 
 fn text(output: &Output) -> String {
@@ -74,6 +74,7 @@ fn tokens_and_audit_are_cluster_wide_and_remote_access_uses_tls() {
         .as_array()
         .unwrap()
         .iter()
+        .filter(|entry| entry["is_of_peer"] != true)
         .map(|entry| format!("{} {} {}", entry["peer"], entry["who"], entry["command"]).replace('"', ""))
         .collect();
     assert_eq!(entries[1..], ["bj-1 token ci drain", "sh-1 token ci pause"], "{audit}");
@@ -171,6 +172,96 @@ fn operator_can_submit_only_for_permitted_databases_and_tables() {
     }
     let own = new("", "new");
     assert!(!own.contains("PEER22"), "a table of his own is no question of access: {own}");
+}
+
+/// Writes a job file for databases that do not exist, and returns its path.
+fn job_file(peer: &TestPeer, name: &str, ports: (u16, u16), rest: &str) -> String {
+    let login = "host = \"127.0.0.1\"\nuser = \"u\"\npassword = \"geheim\"";
+    let (source, sink) = ports;
+    let text = format!("name = \"{name}\"\n[source]\n{login}\nport = {source}\n[sink]\n{login}\nport = {sink}\n{rest}");
+    let path = peer.log_file().with_file_name(format!("{name}.toml"));
+    std::fs::write(&path, text).unwrap();
+    path.display().to_string()
+}
+
+fn new_token(peer: &TestPeer, name: &str, role: &str, jobs: &str) -> String {
+    let made = peer.json(&["token", "add", name, "--role", role, "--jobs", jobs]).unwrap();
+    made["token"].as_str().unwrap().to_owned()
+}
+
+const ORDERS: &str = "[[tables]]\nschema = \"shop\"\ntable = \"orders\"\n";
+
+#[test]
+#[ignore = "starts real peers"]
+fn plan_does_not_name_jobs_that_the_token_cannot_access() {
+    let mut peers = PeerGroup::new("hidden");
+    let peer = peers.add("sh-1", "shanghai", &[]);
+    let own = job_file(peer, "shop-1", (1, 2), "[[tables]]\nschema = \"shop\"\ntable = \"items\"\n");
+    let rival = job_file(peer, "payroll-rival", (3, 2), ORDERS);
+    let ring = job_file(peer, "payroll-ring", (2, 1), ORDERS);
+    for file in [own, rival, ring] {
+        peer.json(&["submit", &file, "--no-check"]).unwrap();
+    }
+    let planned = job_file(peer, "shop-2", (1, 2), ORDERS);
+    let plan = |token: String| text(&with_token(&peer.run_field("http"), &token, &["plan", &planned, "--json"]));
+    let unlimited = plan(new_token(peer, "all", "viewer", "*"));
+    assert!(
+        unlimited.contains("payroll-rival") && unlimited.contains("payroll-ring"),
+        "{unlimited}"
+    );
+    let limited = plan(new_token(peer, "shop", "viewer", "shop-*"));
+    assert!(limited.contains("PEER1826") && !limited.contains("payroll"), "{limited}");
+}
+
+#[test]
+#[ignore = "starts real peers"]
+fn p7_expensive_patterns_are_refused_before_they_are_compiled() {
+    let mut peers = PeerGroup::new("patterns");
+    let peer = peers.add("sh-1", "shanghai", &[]);
+    let token = new_token(peer, "looks", "viewer", "*");
+    let expensive = format!("(?i){}", r"\p{Any}".repeat(500));
+    let cheap = |number| format!("[[exclude]]\nschema = '/(?i)[a-b][c-d]{number}/'\n");
+    for rest in [
+        (0..100).map(cheap).collect(),
+        format!("[[tables]]\nschema = '/{expensive}/'\n"),
+        format!("[[constraint]]\nattribute = '${{node.datacenter}}'\nregexp = '{expensive}'\n"),
+        format!("[[affinity]]\nattribute = '${{node.datacenter}}'\nregexp = '{expensive}'\n"),
+    ] {
+        let file = job_file(peer, "costly", (1, 2), &rest);
+        for command in ["grants", "plan"] {
+            let answer = text(&with_token(&peer.run_field("http"), &token, &[command, &file]));
+            assert!(answer.contains("PEER2104"), "{command}: {answer:.500}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "starts real peers"]
+fn mirror_works_with_limited_tokens_and_copies_only_their_jobs() {
+    let (mut primaries, mut standbys) = (PeerGroup::new("mirror_from"), PeerGroup::new("mirror_to"));
+    let (primary, standby) = (primaries.add("one", "dc1", &[]), standbys.add("standby", "dc1", &[]));
+    for (name, ports) in [("shop-1", (1, 2)), ("payroll", (3, 4))] {
+        primary
+            .json(&["submit", &job_file(primary, name, ports, ORDERS), "--no-check"])
+            .unwrap();
+    }
+    let mirror = |from: &str, to: &str, flags: &[&str]| {
+        let file = primary.log_file().with_file_name("token");
+        std::fs::write(&file, from).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+        let (address, file) = (primary.run_field("http"), file.display().to_string());
+        let command = ["cluster", "mirror", "--once", "--from", &address, "--from-token-file", &file];
+        text(&with_token(&standby.run_field("http"), to, &[&command, flags].concat()))
+    };
+    let viewer = new_token(primary, "shop", "viewer", "shop-*");
+    let admin = new_token(standby, "shop", "admin", "shop-*");
+    let answer = mirror(&viewer, &admin, &[]);
+    assert!(answer.contains("shop-1: mirrored") && !answer.contains("payroll"), "{answer}");
+    let answer = mirror(&viewer, &admin, &["--with-passwords"]);
+    assert!(answer.contains("PEER2202"), "{answer}");
+    let answer = mirror(&new_token(primary, "all", "viewer", "*"), &admin, &[]);
+    assert!(answer.contains("PEER2203"), "{answer}");
+    assert_eq!(standby.json(&["jobs"]).unwrap()["jobs"].as_array().unwrap().len(), 1);
 }
 
 #[test]

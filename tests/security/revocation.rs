@@ -5,14 +5,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use peer::core::ids::NodeId;
+use peer::core::stable_hash::hex256;
 use peer::transport::endpoint::{Endpoint, EndpointConfig};
 use peer::transport::key::ClusterKey;
+use peer::wire::json::Json;
 use peer::wire::message::{Request, Response, StreamKind};
-use serde_json::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::support::cluster::TestCluster;
-use crate::support::peers::PeerGroup;
+use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::wait::until;
 
 /// An endpoint with a stolen key, under a node id that nobody has seen.
@@ -32,6 +35,119 @@ async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
         .await
         .expect_err("the thief is refused");
     assert_eq!(error.fault().code, "PEER1210", "{error}");
+}
+
+fn typed<T: DeserializeOwned>(value: Value) -> Json<T> {
+    Json::new(serde_json::from_value(value).unwrap())
+}
+
+/// Starts the peers `one` and `two`, each with its own key.
+fn peers_with_own_keys(name: &str) -> PeerGroup {
+    let mut peers = PeerGroup::new(name);
+    for name in ["one", "two"] {
+        let key = peers.peer_key(name);
+        peers.add(name, "dc1", &["--key-file", &key]);
+    }
+    peers.await_members(2);
+    peers
+}
+
+fn with_token(peer: &TestPeer, token: &str, args: &[&str]) -> Result<Value, String> {
+    let output = peer.command(args).arg("--json").env("PEER_TOKEN", token).output().unwrap();
+    if output.status.success() {
+        return Ok(serde_json::from_slice(&output.stdout).unwrap());
+    }
+    Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn revoked_names(peer: &TestPeer) -> Vec<String> {
+    serde_json::from_value(peer.json(&["members"]).unwrap()["revoked"].clone()).unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
+async fn p8_revocation_removes_the_tokens_that_the_key_introduced() {
+    let mut peers = peers_with_own_keys("planted");
+    let add = |made: Result<Value, String>| made.unwrap()["token"].as_str().unwrap().to_owned();
+    let honest = add(peers.peer("one").json(&["token", "add", "honest", "--role", "viewer"]));
+    let thief = thief(&peers.peer_key("lost"));
+    let record = |name: &str| json!({ "is_removed": false, "name": name, "role": "admin", "author": "root@one", "at": "", "via": ["one"] });
+    let planted = Request::ShareAccess {
+        tokens: typed(json!({ hex256(b"peer_1"): record("ci deploy"), hex256(b"peer_2"): record("backup") })),
+        seen: typed(json!({})),
+    };
+    thief.request(address(&peers, "two"), &planted).await.unwrap();
+
+    // `one` gets the token only from `two`, and the thief uses it there to create another one.
+    until("the token has been relayed", Duration::from_secs(20), || {
+        with_token(peers.peer("one"), "peer_2", &["jobs"]).ok()
+    });
+    let derived = add(with_token(
+        peers.peer("one"),
+        "peer_2",
+        &["token", "add", "derived", "--role", "admin"],
+    ));
+    peers.peer_mut("two").kill();
+    let answer = peers.peer("one").json(&["node", "revoke", "lost", "--force"]).unwrap();
+
+    let assert_shut_out = |peer: &TestPeer| {
+        for token in ["peer_1", "peer_2", &derived] {
+            let refusal = with_token(peer, token, &["node", "revoke", "lost", "--undo"]).expect_err(token);
+            assert!(refusal.contains("PEER2204"), "{refusal}");
+        }
+        with_token(peer, &honest, &["jobs"]).unwrap();
+    };
+    assert_shut_out(peers.peer("one"));
+    assert_eq!(answer["removed_tokens"], json!(["backup", "derived"]));
+    block_in_place(|| peers.restart_all());
+    for peer in ["one", "two"].map(|name| peers.peer(name)) {
+        until("the peer accepts tokens again", Duration::from_secs(20), || {
+            with_token(peer, &honest, &["jobs"]).ok()
+        });
+        assert_shut_out(peer);
+        assert_eq!(peer.json(&["token", "list"]).unwrap()["tokens"].as_array().unwrap().len(), 1);
+    }
+    let audit = peers.peer("two").json(&["cluster", "audit"]).unwrap();
+    let is_arrival = |entry: &Value| {
+        entry["from"] == "thief with the key of lost" && entry["arguments"] == "receive backup --role admin --jobs *"
+    };
+    assert!(audit["entries"].as_array().unwrap().iter().any(is_arrival), "{audit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
+async fn p8_hostile_member_can_neither_block_nor_undo_revocations() {
+    let peers = peers_with_own_keys("flooded");
+    let (thief, accomplice) = (thief(&peers.peer_key("lost")), thief(&peers.peer_key("earlier")));
+    peers.peer("one").json(&["node", "revoke", "earlier", "--force"]).unwrap();
+    let share = async |list: Value| {
+        let request = Request::ShareRevocations { list: typed(list) };
+        thief.request(address(&peers, "two"), &request).await.unwrap()
+    };
+    let Response::RevocationsShared { list } = share(json!({})).await else {
+        panic!("the peer does not share its list")
+    };
+    let mut list = json!(*list);
+    for entry in list.as_object_mut().unwrap().values_mut() {
+        entry["is_undone"] = true.into();
+    }
+    share(list).await;
+    for prefix in ["not valid ", "valid-"] {
+        let entry = |number| json!({ "is_undone": false, "name": format!("{prefix}{number}"), "nodes": [] });
+        let flood = (0..400).map(|number| (hex256(format!("{prefix}{number}").as_bytes())[..32].to_owned(), entry(number)));
+        share(Value::Object(flood.collect())).await;
+    }
+    until("the flood has been relayed", Duration::from_secs(20), || {
+        (revoked_names(peers.peer("one")).len() > 200).then_some(())
+    });
+
+    let answer = peers.peer("one").json(&["node", "revoke", "lost", "--force"]).unwrap();
+    assert_eq!((&answer["silent"], &answer["reinstated"]), (&json!([]), &json!(["earlier"])));
+    for name in ["one", "two"] {
+        assert_refused(&thief, address(&peers, name)).await;
+        assert_refused(&accomplice, address(&peers, name)).await;
+        assert!(revoked_names(peers.peer(name)).iter().all(|name| !name.contains(' ')));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

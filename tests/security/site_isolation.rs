@@ -107,6 +107,17 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
                 "{request:?}: {answer:?}"
             );
         }
+        let mut contradictory = TableSchema::new(TableName::new(&cluster.schema.base, "t"), users.columns.clone(), 1);
+        contradictory.key.as_mut().unwrap().columns = vec![7];
+        let request = Request::DigestRows {
+            job: job.clone(),
+            server: ("127.0.0.1".into(), cluster.source.port),
+            table: Json::new(contradictory),
+            rows: Json::new(typed(json!({ "keys": [] }))),
+        };
+        let answer = intruder.request(victim, &request).await;
+        assert!(matches!(answer, Ok(Response::Refused { .. })), "{answer:?}");
+
         let mut stream = intruder.open(victim, StreamKind::Subscribe).await.unwrap();
         let subscribe = Subscribe {
             job: job.clone(),
