@@ -16,7 +16,7 @@ x-peer: &peer
   pull_policy: never
 
 services:
-  # Run once, before `up`.
+  # Run these three once, before `up`. Only they can read the cluster key; each peer gets a key of its own.
   keygen:
     <<: *peer
     profiles: [setup]
@@ -24,6 +24,24 @@ services:
     network_mode: none
     volumes:
       - key:/var/lib/peer
+
+  keygen-sh-1:
+    <<: *peer
+    profiles: [setup]
+    command: keygen --peer sh-1 --from /key/cluster.key --out /var/lib/peer/sh-1.key
+    network_mode: none
+    volumes:
+      - sh-1:/var/lib/peer
+      - key:/key:ro
+
+  keygen-bj-1:
+    <<: *peer
+    profiles: [setup]
+    command: keygen --peer bj-1 --from /key/cluster.key --out /var/lib/peer/bj-1.key
+    network_mode: none
+    volumes:
+      - bj-1:/var/lib/peer
+      - key:/key:ro
 
   db-shanghai:
     <<: *mysql
@@ -35,13 +53,12 @@ services:
 
   sh-1:
     <<: *peer
-    command: start --name sh-1 --datacenter shanghai --key-file /key/cluster.key --advertise 172.28.74.11:7420
+    command: start --name sh-1 --datacenter shanghai --key-file /var/lib/peer/sh-1.key --advertise 172.28.74.11:7420
     networks:
       shanghai:
       wan: { ipv4_address: 172.28.74.11 }
     volumes:
       - sh-1:/var/lib/peer
-      - key:/key:ro
       - ./shop.toml:/shop.toml:ro
 
   db-beijing:
@@ -53,13 +70,12 @@ services:
 
   bj-1:
     <<: *peer
-    command: join --seed 172.28.74.11:7420 --name bj-1 --datacenter beijing --key-file /key/cluster.key --advertise 172.28.74.12:7420
+    command: join --seed 172.28.74.11:7420 --name bj-1 --datacenter beijing --key-file /var/lib/peer/bj-1.key --advertise 172.28.74.12:7420
     networks:
       beijing:
       wan: { ipv4_address: 172.28.74.12 }
     volumes:
       - bj-1:/var/lib/peer
-      - key:/key:ro
       - ./shop.toml:/shop.toml:ro
 
 networks:

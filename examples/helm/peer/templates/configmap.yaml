@@ -6,7 +6,7 @@ data:
   cluster.toml: |
     [cluster]
     seeds = {{ prepend .Values.seeds .Release.Name | toJson }}
-    key_file = "/etc/peer/key/cluster.key"
+    key_file = "/etc/peer/peer.key"
 
     [peer]
     datacenter = {{ .Values.datacenter | quote }}

@@ -79,7 +79,8 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/peer }
             - { name: config, mountPath: /etc/peer/config, readOnly: true }
-            - { name: key, mountPath: /etc/peer/key, readOnly: true }
+            # A pod sees only its own key, so that revoking that key shuts the pod out.
+            - { name: key, mountPath: /etc/peer/peer.key, subPathExpr: $(PEER_NAME).key, readOnly: true }
       volumes:
         - name: config
           configMap: { name: {{ .Release.Name }} }
