@@ -9,7 +9,7 @@ use mysql_common::binlog::EventStreamReader;
 use mysql_common::binlog::consts::{BinlogChecksumAlg, BinlogVersion};
 use mysql_common::binlog::events::{BinlogEventHeader, Event};
 
-use crate::mysql::source::binlog::event::{CorruptEvent, kind};
+use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, kind};
 use crate::mysql::source::binlog::payload::Payload;
 
 /// Maximum size of a packet that is not an event, such as an error message.
@@ -26,8 +26,6 @@ const END: u8 = 0xfe;
 const TYPE_AT: usize = 1 + 4;
 /// Buffer capacity that is retained between events. A rows event is at most 8 KiB unless a single row is larger.
 const CONTENT_KEPT_BYTES: usize = 64 * 1024;
-/// Maximum size of an event, which is also the upper bound of `max_allowed_packet`.
-const EVENT_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a packet that hold an event's header.
 const HEAD_BYTES: usize = 1 + BinlogEventHeader::LEN;
 
@@ -112,7 +110,7 @@ impl DumpFeed {
                 }
                 return delivered;
             } else if self.is_too_long() {
-                return Err(CorruptEvent("an event that is longer than its declared length").into());
+                return Err(CorruptEvent("an event that is longer than its declared length, or than 1 GiB").into());
             } else {
                 return Ok(None);
             }
@@ -127,7 +125,7 @@ impl DumpFeed {
             Some(_) => OTHER_BYTES_MAX,
             None => return false,
         };
-        self.payload.is_none() && self.content.len() > 1 + said
+        self.payload.is_none() && self.content.len() > 1 + said.min(EVENT_BYTES_MAX)
     }
 
     fn payload_step(&mut self) -> Result<Option<FeedItem>, FeedError> {
@@ -382,6 +380,17 @@ mod tests {
             assert!(payload < 300_000, "{payload} bytes wait after {count} events");
         }
         assert_eq!(count, 2_001);
+    }
+
+    #[test]
+    fn oversized_event_in_a_compressed_transaction_is_refused_at_its_header() {
+        let mut inner = rows(100);
+        inner[9..13].copy_from_slice(&u32::MAX.to_le_bytes());
+        let mut bytes = compressed(&[inner], None);
+        // The declared size of the decompressed transaction.
+        bytes[36..44].copy_from_slice(&u64::from(u32::MAX).to_le_bytes());
+        let refusal = CorruptEvent("an event of more than 1 GiB in a compressed transaction");
+        assert_eq!(delivered(&mut DumpFeed::new(), &packets(&bytes), 4096), Err(refusal.into()));
     }
 
     #[test]

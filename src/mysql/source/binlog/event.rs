@@ -10,6 +10,9 @@ use mysql_common::binlog::events::Event;
 
 use crate::core::redactable::Redactable;
 
+/// Maximum size of an event, compressed or not. It is the upper bound of `max_allowed_packet`.
+pub(crate) const EVENT_BYTES_MAX: usize = 1 << 30;
+
 /// Type numbers of binlog events (mysql: `libs/mysql/binlog/event/binlog_event.h`).
 pub(crate) mod kind {
     pub(crate) const QUERY: u8 = 2;

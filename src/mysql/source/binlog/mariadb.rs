@@ -5,7 +5,7 @@ use std::io::Read;
 use flate2::read::ZlibDecoder;
 
 use crate::core::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
-use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, Query, kind};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, EVENT_BYTES_MAX, Query, kind};
 use crate::mysql::source::binlog::xid::Xid;
 
 const STANDALONE: usize = 0x01;
@@ -15,8 +15,6 @@ const COMPLETED_XA: usize = 0x80;
 /// Extra flags. With `binlog_alter_two_phase` an ALTER TABLE is logged when it starts, and again when it commits or rolls back.
 const START_ALTER: usize = 0x02;
 const ROLLBACK_ALTER: usize = 0x08;
-/// Maximum uncompressed size of an event, regardless of the size that it declares.
-const INFLATED_BYTES_MAX: usize = 1 << 30;
 
 /// A MariaDB GTID event, which describes its transaction and replaces `BEGIN` and `XA START`.
 #[derive(Debug)]
@@ -100,7 +98,7 @@ pub(super) fn inflated(event_kind: u8, body: &[u8]) -> Result<(u8, Vec<u8>), Cor
     let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
     let mut plain = body[..body.len() - compressed.len()].to_vec();
     match ZlibDecoder::new(stream)
-        .take(length.min(INFLATED_BYTES_MAX) as u64)
+        .take(length.min(EVENT_BYTES_MAX) as u64)
         .read_to_end(&mut plain)
     {
         Ok(read) if read == length => Ok((plain_kind, plain)),

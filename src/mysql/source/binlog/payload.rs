@@ -9,7 +9,7 @@ use mysql_common::binlog::EventStreamReader;
 use mysql_common::binlog::events::{BinlogEventHeader, Event};
 use zstd::stream::raw::{Decoder, InBuffer, Operation, OutBuffer};
 
-use crate::mysql::source::binlog::event::{CorruptEvent, PayloadFields, payload_fields};
+use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, PayloadFields, payload_fields};
 
 /// Bytes inflated at once.
 const STEP_BYTES: usize = 64 << 10;
@@ -218,6 +218,9 @@ impl Inflater {
         let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
         if size < BinlogEventHeader::LEN || size as u64 > self.left {
             return Err(WRONG);
+        }
+        if size > EVENT_BYTES_MAX {
+            return Err(CorruptEvent("an event of more than 1 GiB in a compressed transaction"));
         }
         if self.plain.len() < size {
             return Ok(None);
