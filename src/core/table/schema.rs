@@ -40,6 +40,7 @@ pub struct SchemaId(pub u32);
 
 /// A table's definition at one position of the binlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct TableSchema {
     /// Its name on the source.
     pub name: TableName,
@@ -70,6 +71,26 @@ pub struct TableSchema {
     /// What the sink knows about the target table. This state is preserved across schema changes.
     #[serde(default)]
     pub state: TableState,
+}
+
+impl Serialize for TableSchema {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+/// Rejects ordinals that are out of range. Definitions can come from other peers, and their ordinals are used as indexes.
+impl<'de> Deserialize<'de> for TableSchema {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let table = Self::deserialize(deserializer)?;
+        let of_key = table.key.iter().flat_map(|key| &key.columns);
+        let of_map = table.map.iter().flat_map(|map| &map.columns).map(|column| &column.at);
+        let of_defaults = table.defaults.iter().flat_map(BTreeMap::keys);
+        if of_key.chain(of_map).chain(of_defaults).any(|at| *at >= table.columns.len()) {
+            return Err(serde::de::Error::custom("a column ordinal is out of range"));
+        }
+        Ok(table)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
