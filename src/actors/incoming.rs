@@ -19,6 +19,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::{check, health, privileged, remote_server, table_plan, target_state};
 use crate::actors::tasks::find_better_peer::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
+use crate::core::access::provenance::Introducer;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -196,9 +197,10 @@ fn rates(own: u64, shared: Option<RateLimit>) -> Vec<RateLimit> {
 }
 
 async fn control(mut stream: Stream, own: &PeerHandle) {
+    let key = stream.introducer();
     while let Ok(received) = timeout(CONTROL_IDLE_MAX, stream.recv::<Request>()).await {
         let response = match received {
-            Ok(request) => handle_audited(request, stream.peer(), own).await,
+            Ok(request) => handle_audited(request, stream.peer(), key.as_ref(), own).await,
             Err(TransportError::Wire {
                 source: WireError::Malformed { reason, .. },
                 ..
@@ -224,9 +226,9 @@ fn unsupported_request(peer: &str, reason: &str) -> Response {
     Response::Refused { fault: Json::new(fault) }
 }
 
-async fn handle_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> Response {
+async fn handle_audited(request: Request, sender: &NodeId, key: Option<&Introducer>, own: &PeerHandle) -> Response {
     let described = privileged::audit_subject(&request);
-    let response = handle_request(request, sender, own)
+    let response = handle_request(request, sender, key, own)
         .await
         .unwrap_or_else(|fault| Response::Refused { fault: Json::new(fault) });
     if let Some((action, job)) = described {
@@ -239,7 +241,12 @@ async fn handle_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> 
     response
 }
 
-async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<Response, Fault> {
+async fn handle_request(
+    request: Request,
+    sender: &NodeId,
+    key: Option<&Introducer>,
+    own: &PeerHandle,
+) -> Result<Response, Fault> {
     Ok(match request {
         Request::Ping => Response::Pong,
         Request::CallBack { address } => Response::CalledBack {
@@ -277,8 +284,8 @@ async fn handle_request(request: Request, sender: &NodeId, own: &PeerHandle) -> 
             own.verifications().digest_rows(own, &spec, &server, &table, &rows).await?
         }
         Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await,
-        Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen).await,
-        Request::ShareRevocations { list } => own.access().handle_revocations(list.into_inner()).await,
+        Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen, sender, key).await,
+        Request::ShareRevocations { list } => own.access().handle_revocations(list.into_inner(), key).await,
         Request::OrderServer {
             job,
             is_source,

@@ -14,6 +14,7 @@ pub(crate) mod peer_context;
 pub(crate) mod placement;
 pub(crate) mod placement_message;
 pub(crate) mod ports;
+pub(crate) mod request_work;
 pub(crate) mod requests;
 pub(crate) mod supervisor;
 pub(crate) mod targets;

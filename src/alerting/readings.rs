@@ -171,7 +171,7 @@ fn health_of<'a>(peer: &NodeId, seen: &JobSummary<'_>, health: &'a ClusterHealth
 /// short-lived on purpose, and has no reading.
 fn token_reading(token: &TokenRecord, threshold_ms: u64, now_ms: u64) -> Option<AlertReading> {
     let end_ms = token.expires_at?.saturating_mul(1000);
-    let lifetime_ms = end_ms.saturating_sub(parse_rfc3339(&token.at)?);
+    let lifetime_ms = end_ms.saturating_sub(parse_rfc3339(token.at.as_str())?);
     (lifetime_ms / 2 >= threshold_ms).then_some(TimeLeft(end_ms.saturating_sub(now_ms)))
 }
 

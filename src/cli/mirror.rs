@@ -17,7 +17,7 @@ use crate::commands::error::CommandError;
 use crate::commands::inspect::jobs::Jobs;
 use crate::telemetry::terminal;
 
-/// Interval for polling the job list. Snapshots are not polled, because each snapshot adds an audit entry.
+/// Interval for polling the job list. Snapshots are not polled, because each one that is mirrored adds an audit entry.
 const POLL: Duration = Duration::from_secs(1);
 /// Interval for mirroring even if the job list is unchanged. This picks up changes that the list does not show, such as database
 /// groups and skipped transactions.
@@ -28,8 +28,9 @@ Example: peer cluster mirror --from https://sh-1:7422 --from-token-file sh.token
 
 Run this command against a peer of the standby cluster. Mirrored jobs stay
 stopped there. To fail over, run `peer resume JOB`: the job continues from the
-position saved in its target, and the primary cluster is fenced out. You need an
-admin token for each cluster.";
+position saved in its target, and the primary cluster is fenced out. You need the
+viewer role in the primary cluster, and the admin role in the standby cluster.
+Both tokens may be limited with --jobs.";
 
 /// Keep a standby cluster's jobs current
 #[derive(Clone, Debug, Args)]
@@ -56,7 +57,7 @@ pub struct Mirror {
     /// Mirror once and exit
     #[arg(long)]
     once: bool,
-    /// Also copy the passwords that are written in jobs
+    /// Also copy the passwords that are written in jobs; needs an unlimited admin token for --from
     #[arg(long)]
     with_passwords: bool,
 }
@@ -152,6 +153,7 @@ impl Mirror {
             origin,
             &SaveSnapshot {
                 with_passwords: self.with_passwords,
+                mirror: true,
                 ..SaveSnapshot::default()
             },
         )?;

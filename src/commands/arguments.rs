@@ -7,16 +7,18 @@ use std::time::Duration;
 use clap::Args;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+use tokio_util::sync::CancellationToken;
 
+use crate::actors::request_work;
 use crate::commands::error::CommandError;
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
-use crate::config::job::parse_job;
+use crate::config::job::parse_converted_job;
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{CheckLine, Checks, Side};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
+use crate::core::label::{LABEL_FORM, Label};
 use crate::core::size::parse_time;
 use crate::core::table::schema::TableName;
 use crate::dtle;
@@ -61,9 +63,12 @@ pub fn peer_name(name: &str) -> Result<String, CommandError> {
 }
 
 /// Validates a name against `LABEL_FORM`. `what` and `fix` are used in the error.
+pub(crate) fn parse_label(what: &str, name: &str, fix: &str) -> Result<Label, CommandError> {
+    Label::parse(name).ok_or_else(|| CommandError::usage(what, &format!("`{name:.SHOWN_CHARS_MAX$}`"), LABEL_FORM, fix))
+}
+
 pub(crate) fn label_of(what: &str, name: &str, fix: &str) -> Result<String, CommandError> {
-    let unfit = || CommandError::usage(what, &format!("`{name:.SHOWN_CHARS_MAX$}`"), LABEL_FORM, fix);
-    is_label(name).then(|| name.to_owned()).ok_or_else(unfit)
+    Ok(parse_label(what, name, fix)?.to_string())
 }
 
 /// Parses the name of a source table, written as `schema.table`.
@@ -150,8 +155,7 @@ impl JobText {
     /// been denied access.
     pub(crate) async fn any_job_name(&self) -> Option<JobName> {
         let text = self.clone();
-        let name = tokio::task::spawn_blocking(move || text.job_name().or_else(|| job_name(&dtle::job_id(&text.text)?).ok()));
-        name.await.expect("reading does not panic, and nobody cancels it")
+        request_work::run(move |_| text.job_name().or_else(|| job_name(&dtle::job_id(&text.text)?).ok())).await
     }
 
     /// Parses the job on a blocking thread, because compiling its patterns may take a while.
@@ -167,8 +171,7 @@ impl JobText {
         if let Some(spec) = self.resolved {
             return Ok((*spec, Vec::new()));
         }
-        let read = tokio::task::spawn_blocking(move || read_job(&self.text)).await;
-        read.expect("reading does not panic, and nobody cancels it")
+        request_work::run(move |cancel| read_job_until(&self.text, cancel)).await
     }
 
     pub fn invalid(what: &str, found: String) -> CommandError {
@@ -191,10 +194,14 @@ pub(crate) fn note_lines(notes: Vec<Finding>) -> Vec<CheckLine> {
 
 /// Parses a job file in either `peer` or DTLE format. Returns the job, and the options that have no effect.
 pub(crate) fn read_job(text: &str) -> Result<(JobSpec, Vec<Finding>), CommandError> {
+    read_job_until(text, &CancellationToken::new())
+}
+
+fn read_job_until(text: &str, cancel: &CancellationToken) -> Result<(JobSpec, Vec<Finding>), CommandError> {
     let read = if dtle::is_nomad_job(text) {
-        dtle::import(text, None).map(|job| (job.spec, job.notes))
+        dtle::import_until(text, None, cancel).map(|job| (job.spec, job.notes))
     } else {
-        parse_job(text).map(|spec| (spec, Vec::new()))
+        parse_converted_job(text, Vec::new(), cancel).map(|spec| (spec, Vec::new()))
     };
     read.map_err(CommandError::invalid)
 }

@@ -32,6 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::request_work;
 use crate::actors::requests::check::CHECK_TIMEOUT;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, bad_token};
@@ -134,6 +135,10 @@ impl CommandRunner for PeerHandle {
     fn run(&self, caller: &Caller, mut command: Command) -> ResponseFuture<'_> {
         let peer = self.for_caller(caller);
         Box::pin(async move {
+            let _admitted = match command.job_text() {
+                Some(_) => request_work::admit_job_file(peer.caller()).await,
+                None => None,
+            };
             let is_about_text = command.access().needs_job_text();
             let is_change = command.access().is_change();
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
@@ -148,8 +153,8 @@ impl CommandRunner for PeerHandle {
             return Err(TokenRefusal::NotYetKnown);
         }
         let table = self.access().tokens.table();
-        let (name, record) = table.find(token, self.wall_ms() / 1000)?;
-        Ok(Caller::token(name, record.role, record.jobs.clone(), origin))
+        let record = table.find(token, &self.access().revocations.list(), self.wall_ms() / 1000)?;
+        Ok(Caller::token(record.name(), record.role, record.jobs.clone(), origin).introduced_by(record.via.clone()))
     }
 
     fn write_audit(&self, entry: AuditEntry, is_anonymous: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

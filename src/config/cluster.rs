@@ -18,6 +18,7 @@ use crate::config::secrets::SecretStore;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::size::format_size;
 
 /// Bounds of `limits.memory`. The minimum fits one data frame (16 MiB), and the maximum catches a mistyped unit.
@@ -219,19 +220,19 @@ impl Reader<'_> {
     fn label(&mut self, section: &Section<'_, '_>, key: &str, over: Option<&Override>, default: &str) -> Option<String> {
         let example = if default.is_empty() { "big" } else { default };
         let Some(found) = self.text(section, key, over, example) else {
-            if rules::is_label(default) || default.is_empty() {
+            if is_label(default) || default.is_empty() {
                 return Some(default.to_owned());
             }
             let key = format!("the host name as {}", section.full_key(key));
             let found = format!("`{default}`");
             self.faults
-                .value_at(&key, FaultList::OUTSIDE, &found, rules::LABEL_FORM, "set a name with --name");
+                .value_at(&key, FaultList::OUTSIDE, &found, LABEL_FORM, "set a name with --name");
             return None;
         };
         let may_be_empty = default.is_empty() && found.value.is_empty();
-        if !rules::is_label(&found.value) && !may_be_empty {
+        if !is_label(&found.value) && !may_be_empty {
             let fix = format!("{key} = \"{example}\"");
-            self.faults.invalid_text(&found, rules::LABEL_FORM, &fix);
+            self.faults.invalid_text(&found, LABEL_FORM, &fix);
         }
         Some(found.value)
     }

@@ -8,17 +8,6 @@ use std::net::SocketAddr;
 /// from that peer.
 pub(crate) const META_BYTES_MAX: usize = 4 << 10;
 const SEED_PORT: u16 = 7420;
-/// Describes a valid name, for the `expected` field of a fault.
-pub(crate) const LABEL_FORM: &str = "1 to 64 letters, digits, ., _ and -, beginning with a letter or digit";
-
-/// Returns whether `text` is a valid name for a peer, datacenter, class or cluster.
-pub(crate) fn is_label(text: &str) -> bool {
-    text.len() <= 64
-        && text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
-}
 
 pub(crate) fn is_meta_key(key: &str) -> bool {
     !key.is_empty() && key.len() <= 64 && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))

@@ -5,10 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::config::document::{Located, Node};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
+use crate::core::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codes {
@@ -45,6 +48,9 @@ pub(crate) struct FaultList {
     damaged_lines: BTreeSet<usize>,
     /// For each line of a generated text, the line of the file that the user wrote; 0 if it is unknown.
     origins: Vec<usize>,
+    /// The total cost of the patterns that were read so far.
+    pattern_cost: usize,
+    cancel: CancellationToken,
 }
 
 impl FaultList {
@@ -61,11 +67,33 @@ impl FaultList {
             faults: Vec::new(),
             damaged_lines: BTreeSet::new(),
             origins: Vec::new(),
+            pattern_cost: 0,
+            cancel: CancellationToken::new(),
         }
     }
 
     pub(crate) fn set_origins(&mut self, origins: Vec<usize>) {
         self.origins = origins;
+    }
+
+    pub(crate) fn set_cancellation(&mut self, cancel: CancellationToken) {
+        self.cancel = cancel;
+    }
+
+    /// Returns whether a regular expression may be compiled. The first one that may not is reported as a fault.
+    pub(crate) fn admit_pattern(&mut self, key: &str, at: usize, pattern: &str) -> bool {
+        if self.pattern_cost > COST_MAX {
+            return false;
+        }
+        self.pattern_cost += if self.cancel.is_cancelled() {
+            COST_MAX + 1
+        } else {
+            cost(pattern)
+        };
+        if self.pattern_cost > COST_MAX {
+            self.add_external(at, key, too_expensive());
+        }
+        self.pattern_cost <= COST_MAX
     }
 
     pub(crate) fn syntax(&mut self, at: usize, message: &str) {

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::config::document::{Section, parse};
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
@@ -65,12 +67,12 @@ const ROOT_KEYS: [&str; 15] = [
 
 /// Parses a job file. The error lists all faults.
 pub fn parse_job(text: &str) -> Result<JobSpec, Faults> {
-    parse_converted_job(text, Vec::new())
+    parse_converted_job(text, Vec::new(), &CancellationToken::new())
 }
 
 /// Parses a job file that was generated from another file. `origins` maps each line of `text` to its line in the original file,
-/// so that faults refer to the original.
-pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>) -> Result<JobSpec, Faults> {
+/// so that faults refer to the original. Once `cancel` is cancelled, no more patterns are compiled, and the file is refused.
+pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>, cancel: &CancellationToken) -> Result<JobSpec, Faults> {
     if text.len() > TEXT_BYTES_MAX {
         let mut faults = FaultList::new("", JOB);
         let expected = format!("at most {TEXT_BYTES_MAX} bytes");
@@ -79,6 +81,7 @@ pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>) -> Result<Job
     }
     let (table, mut faults) = parse(text, JOB);
     faults.set_origins(origins);
+    faults.set_cancellation(cancel.clone());
     let root = Section::root(&table, &ROOT_KEYS, &mut faults);
     let spec = job(&root, &mut faults);
     faults.finish(spec)

@@ -99,7 +99,7 @@ fn note(block: &Section<'_, '_>, found: Vec<crate::core::fault::Fault>, faults: 
 /// Reads the condition of a constraint or affinity, in short or long form; `None` if it is invalid.
 fn condition(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constraint> {
     let short: Vec<&'static str> = SHORT_FORMS.into_iter().filter(|key| block.node(key).is_some()).collect();
-    match short[..] {
+    let constraint = match short[..] {
         [] => long_form(block, faults),
         [key] => short_form(block, key, faults),
         [first, second, ..] => {
@@ -107,7 +107,10 @@ fn condition(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constrai
             duplicate_operator(block, second, &found, faults);
             None
         }
-    }
+    }?;
+    let (key, at) = block.location();
+    let is_admitted = constraint.operator != "regexp" || faults.admit_pattern(&key, at.unwrap_or_default(), &constraint.value);
+    is_admitted.then_some(constraint)
 }
 
 /// Reports a block that has two operators.

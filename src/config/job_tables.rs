@@ -159,6 +159,7 @@ fn pattern(found: Located<String>, faults: &mut FaultList) -> Option<Located<Nam
     let pattern = NamePattern::from(found.value.clone());
     let is_valid = match &pattern {
         NamePattern::Exact(_) => check_identifier(&found, &fix, faults),
+        NamePattern::Regex(regex) if !faults.admit_pattern(&found.key, found.at, regex.text()) => false,
         NamePattern::Regex(regex) => match regex.regex() {
             Ok(_) => true,
             Err(reason) => {

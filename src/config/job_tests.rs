@@ -537,3 +537,19 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
         assert_eq!(parse_job(&printed), Ok(spec), "{printed}");
     }
 }
+
+#[test]
+fn patterns_are_not_compiled_after_the_request_has_ended() {
+    let cancel = tokio_util::sync::CancellationToken::new();
+    let text = "[[tables]]\nschema = '/(/'";
+    let was_compiled = || {
+        let faults = crate::config::job::parse_converted_job(text, Vec::new(), &cancel).expect_err("is invalid");
+        faults
+            .0
+            .iter()
+            .any(|fault| fault.found.to_string().contains("unclosed group"))
+    };
+    assert!(was_compiled());
+    cancel.cancel();
+    assert!(!was_compiled());
+}

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
+use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::link::congestion::Congestion;
 use crate::core::size::{RATE_FORM, parse_rate};
 

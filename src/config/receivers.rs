@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use url::{Position, Url};
 
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::alert::delivery::AlertFilter;
 use crate::core::alert::notification::{NOTIFICATION_FIELDS, fill_template};
 use crate::core::alert::rule::AlertRule;
+use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::size::{TIME_FORM, parse_time_ms};
 
 /// The placeholder for the content of `secret_file` in a URL, a header or a body.

@@ -22,6 +22,7 @@ pub mod ids;
 pub mod job;
 pub mod json;
 pub(crate) mod kafka;
+pub mod label;
 pub mod link;
 pub mod member;
 pub(crate) mod mirror;

@@ -1,4 +1,4 @@
-//! Validates the records that other peers send, before they enter the job table.
+//! Validates the records from other peers, snapshots, mirrors and the store, before they enter the job table.
 //!
 //! A merge keeps the greater of two counters. A hostile member could therefore send the maximum value once and win every later
 //! merge, even after its key is revoked. To prevent this, a record is rejected if a counter exceeds a limit that grows with the
@@ -15,6 +15,8 @@ use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::{Dot, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::resolve_request::ResolveRequest;
+use crate::core::label::is_label;
+use crate::core::printable::one_line;
 
 /// Lower bound of the counter limit, for machines whose clock is not set. As microseconds since 1970, it is a time in 2005.
 const LIMIT_MIN: u64 = 1 << 50;
@@ -25,6 +27,22 @@ const LIMIT_MIN: u64 = 1 << 50;
 /// The reason why the record is rejected.
 pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
     let record: JobRecord = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    validate(&record, now_us).map(|()| record)
+}
+
+/// Checks that commands could have written the record, and can therefore also change or remove it.
+///
+/// # Errors
+/// The reason why the record is rejected.
+pub(crate) fn validate(record: &JobRecord, now_us: u64) -> Result<(), String> {
+    let is_job = record.incarnation.0 > 0 || !record.spec.is_empty();
+    let is_misnamed = |group: DatabaseGroup| !is_label(&group.name) || DatabaseGroup::record_name(&group.name) != record.name;
+    if is_job && !record.name.is_valid() || DatabaseGroup::of(record).is_some_and(is_misnamed) {
+        return Err(format!(
+            "the job or group `{:.80}` has an invalid name",
+            one_line(&record.name.0)
+        ));
+    }
     let limit = now_us.max(LIMIT_MIN);
     let of_claim = record
         .claim
@@ -62,8 +80,8 @@ pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
         is_valid::<CutoverApproval>,
         is_valid::<SourceViolation>,
     ];
-    if registers.iter().all(|is_valid| is_valid(&record, limit)) {
-        Ok(record)
+    if registers.iter().all(|is_valid| is_valid(record, limit)) {
+        Ok(())
     } else {
         Err(format!("a register of job `{}` is malformed", record.name))
     }
@@ -87,7 +105,8 @@ mod tests {
 
     #[test]
     fn implausibly_high_versions_are_rejected() {
-        let honest = json!(JobRecord::default());
+        let mut honest = json!(JobRecord::default());
+        honest["name"] = "orders".into();
         let is_admitted = |field: &str, value| {
             let mut record = honest.clone();
             record[field] = value;
@@ -103,6 +122,16 @@ mod tests {
             ("group", json!({ "sorts": "after every list" })),
         ] {
             assert!(!is_admitted(field, value), "{field}");
+        }
+    }
+
+    #[test]
+    fn job_that_no_command_can_name_is_rejected() {
+        let mut record = json!(JobRecord::default());
+        record["incarnation"] = 1.into();
+        for (name, is_admitted) in [("orders", true), ("ci deploy", false), ("group:a", false)] {
+            record["name"] = name.into();
+            assert_eq!(admit(record.to_string().as_bytes(), 0).is_ok(), is_admitted, "{name}");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::core::access::provenance::Provenance;
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::alert::incident::Incident;
@@ -19,6 +20,8 @@ use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::core::job::spec::Secret;
+use crate::core::record_admission;
+use crate::core::redactable::{Audience, rendered};
 use crate::core::stable_hash::hex256;
 
 /// Maximum size of a snapshot file. A job with its history takes a few kilobytes, so thousands of jobs fit.
@@ -90,11 +93,24 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Removes everything except the database groups and the jobs selected by `is_wanted`. Used when another cluster mirrors
-    /// them.
+    /// Reduces the snapshot to what another cluster needs to mirror the jobs selected by `is_wanted`. Unless it contains
+    /// passwords, the result may be shown to a viewer of those jobs.
     pub(crate) fn retain_jobs(&mut self, is_wanted: impl Fn(&JobName) -> bool) {
-        self.records
-            .retain(|record| DatabaseGroup::of(record).is_some() || record.name.is_valid() && is_wanted(&record.name));
+        let is_job = |record: &JobRecord| record.name.is_valid() && is_wanted(&record.name);
+        let specs = self
+            .records
+            .iter()
+            .filter(|record| is_job(record))
+            .filter_map(JobRecord::job_spec);
+        let mut groups = BTreeSet::new();
+        for spec in specs {
+            groups.extend(spec.groups().map(DatabaseGroup::record_name));
+        }
+        let kept = self
+            .records
+            .iter()
+            .filter(|record| is_job(record) || groups.contains(&record.name));
+        self.records = kept.filter_map(for_mirror).collect();
         (self.tokens, self.revocations) = Default::default();
         let names: Vec<_> = self.records.iter().map(|record| format!("{:.57}", record.name.0)).collect();
         self.secrets.retain(|secret| {
@@ -135,11 +151,20 @@ impl ClusterSnapshot {
                 error.column()
             ))
         })?;
-        let is_odd = |record: &JobRecord| Incident::of(record).is_some() || record.is_alive() && !record.name.is_valid();
-        if snapshot.records.iter().any(is_odd) {
-            return Err(unfit("the file contains an incident record, or a job with an invalid name"));
+        if snapshot.records.iter().any(|record| Incident::of(record).is_some()) {
+            return Err(unfit("the file contains an incident record"));
         }
         Ok(snapshot)
+    }
+
+    /// Validates the records like those that a member sends. `now_us` is the wall clock in microseconds since 1970.
+    ///
+    /// # Errors
+    /// The first invalid record.
+    pub(crate) fn validate_records(&self, now_us: u64) -> Result<(), Fault> {
+        let mut records = self.records.iter();
+        let checked = records.try_for_each(|record| record_admission::validate(record, now_us));
+        checked.map_err(|found| refusal(&found, "records that a peer has written", "use a different snapshot"))
     }
 
     /// Checks that the peer named `peer`, with its current `revocations`, can restore this snapshot.
@@ -154,7 +179,7 @@ impl ClusterSnapshot {
                 "start the peers with the key of the snapshot's cluster",
             ));
         }
-        revocations.merge(self.revocations.clone());
+        revocations.merge(self.revocations.clone(), &Provenance::default());
         if revocations.has_name(peer) {
             let found = format!("the snapshot revokes `{peer}`, the peer that received this request");
             return Err(refusal(
@@ -256,6 +281,25 @@ pub(crate) fn without_running_cutover(mut record: JobRecord) -> JobRecord {
     record
 }
 
+/// Returns the parts of a record that `core::mirror` reads, without any values from rows.
+fn for_mirror(record: &JobRecord) -> Option<JobRecord> {
+    let mut extra = record.extra.clone();
+    extra.retain(|field, _| field == DatabaseGroup::FIELD || field.starts_with(Cutover::FIELD));
+    let needed = JobRecord {
+        name: record.name.clone(),
+        incarnation: record.incarnation,
+        instance: record.instance.clone(),
+        vv: record.vv.clone(),
+        spec: record.spec.clone(),
+        holds: record.holds.clone(),
+        skips: record.skips.clone(),
+        claim: record.claim.clone(),
+        extra,
+        ..JobRecord::default()
+    };
+    rendered(&needed, Audience::Viewer).map_or(Some(needed), |json| serde_json::from_value(json).ok())
+}
+
 fn running_cutover(record: &JobRecord) -> Option<Cutover> {
     Cutover::all(record).find(|cutover| cutover.phase.is_running())
 }
@@ -290,7 +334,9 @@ mod tests {
     use crate::core::ids::{Incarnation, JobName};
     use crate::core::job::merge::merge;
     use crate::core::job::operations::{Actor, restore};
-    use crate::core::job::record::{Dot, SpecEntry};
+    use crate::core::job::record::{Dot, HoldKind, SpecEntry};
+    use crate::core::label::Label;
+    use crate::core::redactable::Redactable;
 
     fn job() -> JobRecord {
         let spec = json!({"sink": {"brokers": [{"password": {"text": "hush"}}]}});
@@ -316,7 +362,7 @@ mod tests {
             peers: BTreeSet::new(),
         };
         let mut revocations = RevocationList::default();
-        revocations.revoke("1".into(), "lost", BTreeSet::new());
+        revocations.revoke("1", Label::parse("lost").expect("a label"), &[], &Provenance::default());
         ClusterSnapshot::new(origin, vec![job()], TokenTable::default(), revocations)
     }
 
@@ -352,6 +398,25 @@ mod tests {
         saved.remove_passwords();
         assert!(!saved.encode().contains("hush"));
         assert_eq!(merge(&saved.records[0], &job()), job());
+    }
+
+    #[test]
+    fn snapshot_for_a_mirror_has_no_row_values_or_revocations() {
+        let mut saved = snapshot();
+        let actor = Actor {
+            id: "peer".into(),
+            next: 1,
+            author: String::new(),
+            at: String::new(),
+        };
+        let hold = actor.hold(HoldKind::Failed, Redactable::sensitive("salary"));
+        saved.records[0].holds.insert(Dot::default(), hold);
+        saved.retain_jobs(|_| true);
+        let text = saved.encode();
+        assert!(
+            text.contains("orders") && !text.contains("salary") && !text.contains("lost"),
+            "{text}"
+        );
     }
 
     #[test]

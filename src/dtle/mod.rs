@@ -16,6 +16,7 @@ mod tests;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use tokio_util::sync::CancellationToken;
 
 use crate::config::job::parse_converted_job;
 use crate::core::check::finding::Finding;
@@ -54,6 +55,11 @@ pub(crate) fn job_id(text: &str) -> Option<String> {
 /// # Errors
 /// Every fault of the file, with its line.
 pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJob, Faults> {
+    import_until(text, start, &CancellationToken::new())
+}
+
+/// Like [`import`], but fails early once `cancel` is cancelled.
+pub(crate) fn import_until(text: &str, start: Option<&StartPoint>, cancel: &CancellationToken) -> Result<ImportedJob, Faults> {
     let job = read(text)?;
     let mut conversion = Conversion::new(text);
     let mut fields = Fields::new(&job, &mut conversion);
@@ -68,7 +74,7 @@ pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJ
         options::convert(tasks, start, &mut conversion);
     }
     let (text, origins, notes) = conversion.finish()?;
-    let spec = parse_converted_job(&text, origins).map_err(with_key_note)?;
+    let spec = parse_converted_job(&text, origins, cancel).map_err(with_key_note)?;
     Ok(ImportedJob {
         spec: JobSpec {
             imported: Some(placement::stored_form(&job, &id.value)),

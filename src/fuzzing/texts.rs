@@ -1,6 +1,8 @@
 //! Fuzz targets for statements, table definitions, job files and the tables that peers merge.
 
 use crate::config::job::parse_job;
+use crate::core::access::provenance::Provenance;
+use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::check::grants::JobGrants;
 use crate::core::ddl::scope::ReplicatedNames;
@@ -9,6 +11,7 @@ use crate::core::filter::parse;
 use crate::core::job::merge::{effective, merge};
 use crate::core::job::operations::{self, Actor};
 use crate::core::job::record::HoldKind;
+use crate::core::label::Label;
 use crate::core::record_admission::admit;
 use crate::core::sql::token::ParseMode;
 use crate::core::stream::schema_change::DdlSession;
@@ -103,10 +106,12 @@ pub(super) fn tokens(data: &[u8]) {
         return;
     };
     let mut own = TokenTable::default();
-    own.merge(theirs.clone(), 0);
-    for name in own.active().map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
+    let sender = Provenance::default();
+    let revoked = RevocationList::default();
+    for token in own.merge(theirs.clone(), &sender, &revoked, 0) {
+        let name = Label::parse(token.name()).expect("a command can name every token");
         let _ = own.remove(&name, "", "");
     }
-    own.merge(theirs, 0);
+    own.merge(theirs, &sender, &revoked, 0);
     assert_eq!(own.active().count(), 0);
 }

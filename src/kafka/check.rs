@@ -82,6 +82,7 @@ impl ClusterCheck<'_> {
         self.findings.extend(overlap::findings(
             &source.job_tables(&self.question.spec),
             &self.question.writers,
+            &self.question.visible,
         ));
         let encoder = Encoder::new(
             &self.sink.records,

@@ -38,6 +38,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::core::ownership::first_sync::FirstSync;
+use crate::core::record_admission;
 use crate::core::supervision::PeerStage;
 use crate::gossip::attributes;
 use crate::gossip::keys::{Departure, Profile};
@@ -478,11 +479,18 @@ fn start_job_table(
     supervisor: &Supervisor,
     pushing: &LoopGroup,
 ) -> Result<JobTable, CommandError> {
-    let loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.fault()))?;
+    let mut loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.fault()))?;
     for bad in &loaded.quarantined {
         warn!(job = %bad.name, error = %bad.reason,
             "cannot read a job record; the record is kept unchanged, and the job does not run");
     }
+    let now_us = me.wall_ms().saturating_mul(1000);
+    loaded.records.retain(|record| {
+        let checked = record_admission::validate(record, now_us);
+        checked
+            .inspect_err(|error| warn!(%error, "ignoring an invalid job record"))
+            .is_ok()
+    });
     let (jobs, changed) = JobTable::start(JobTableArgs {
         node: me.node().clone(),
         name: me.name().to_owned(),

@@ -7,7 +7,7 @@
 
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
+use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED};
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::ids::NodeId;
@@ -21,10 +21,6 @@ const REVOCATIONS: &str = "revocations";
 const KEPT_MAX: u64 = 10_000;
 /// Number of refused or failed commands kept per peer. The value is an estimate.
 const REFUSED_KEPT_MAX: u64 = 1_000;
-/// Suffix appended to a peer's id to name its list of refused or failed commands. Peer ids never contain a slash.
-const REFUSED: &str = "/refused";
-/// Suffix appended to a peer's id to name its list of requests from other peers.
-const PEER_REQUESTS: &str = "/peers";
 /// Upper bound for entry numbers. No peer writes this many entries, so a larger number can only come from an attacker who is
 /// trying to use up the number range.
 const NUMBER_MAX: u64 = 1 << 48;
@@ -181,12 +177,12 @@ pub(super) fn create_tables(txn: &WriteTransaction) -> Result<(), redb::Error> {
 }
 
 fn json_of(entry: &AuditEntry) -> Vec<u8> {
-    serde_json::to_vec(entry).expect("texts and numbers always serialize")
+    serde_json::to_vec(&entry.clone().normalized()).expect("texts and numbers always serialize")
 }
 
 /// Decodes a stored entry. Returns `None` if it cannot be parsed, for example because a newer version wrote it.
 fn record_of(node: &str, number: u64, json: &[u8]) -> Option<AuditRecord> {
-    let entry = serde_json::from_slice(json).ok()?;
+    let entry = serde_json::from_slice::<AuditEntry>(json).ok()?.normalized();
     let node = NodeId(node.to_owned());
     Some(AuditRecord { node, number, entry })
 }
@@ -257,6 +253,22 @@ mod tests {
         let own = a.audit_seen().expect("reads");
         let last = a.newest_audit(&own, (1, 10), |entry| entry.at != "3").expect("reads");
         assert_eq!(last[0].at, "2");
+    }
+
+    #[test]
+    fn oversized_entry_does_not_stop_replication_of_the_log() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = store(&folder, "b");
+        let record = AuditRecord {
+            node: NodeId("a".into()),
+            number: 1,
+            entry: entry(&"\n".repeat(300_000)),
+        };
+        store.merge_audit(&[record]).expect("is written");
+        store.append_audit(&[entry("1")]).expect("is written");
+        let own = store.audit_seen().expect("reads");
+        let records = store.audit_after(&AuditSeen::new(), &own, 256 << 10).expect("reads");
+        assert!(records.len() == 2 && !records[0].entry.at.contains('\n'));
     }
 
     #[test]

@@ -9,8 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use quinn::{Connection, ConnectionError};
 use tokio_util::sync::CancellationToken;
 
+use crate::core::access::provenance::Introducer;
 use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
+use crate::core::label::Label;
 use crate::transport::error::{CLOSED_AS_REVOKED, TransportError};
 use crate::transport::key::{node_id_in, peer_name_in};
 use crate::transport::tls::{chain_of, peer_of};
@@ -92,6 +94,16 @@ impl RevocationFilter {
     fn state(&self) -> MutexGuard<'_, FilterState> {
         // Each field is valid at every step, so a panic leaves nothing half done.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Identifies the key of the other end. Returns `None` for a chain that no peer sends. TLS ignores superfluous certificates, so
+/// the other end could put any name in them.
+pub(super) fn introducer_of(connection: &Connection) -> Option<Introducer> {
+    match chain_of(connection).as_slice() {
+        [leaf] => Label::parse(&node_id_in(leaf)?.0).map(Introducer::Node),
+        [_, issuer] => Label::parse(&peer_name_in(issuer)?).map(Introducer::Key),
+        _ => None,
     }
 }
 

@@ -12,9 +12,11 @@ use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::time::timeout;
 
+use crate::core::access::provenance::Introducer;
 use crate::core::ids::NodeId;
 use crate::core::link::congestion::Congestion;
 use crate::transport::error::TransportError;
+use crate::transport::revocation::introducer_of;
 use crate::transport::send_window::SendWindow;
 use crate::wire::error::WireError;
 use crate::wire::frame::{Frame, HEADER_BYTES, Header};
@@ -99,6 +101,11 @@ impl Stream {
 
     pub fn addr(&self) -> SocketAddr {
         self.sender.addr
+    }
+
+    /// Returns the key that authenticated the other peer; `None` if its certificates do not identify one.
+    pub fn introducer(&self) -> Option<Introducer> {
+        introducer_of(&self.sender._admitted)
     }
 
     /// See [`FrameSender::send`].

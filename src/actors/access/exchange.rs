@@ -17,15 +17,17 @@ use crate::actors::access::audit_log::AuditLog;
 use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
 use crate::actors::peer_context::PeerContext;
-use crate::core::access::audit::AuditSeen;
+use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen, admit_records};
+use crate::core::access::caller::Caller;
+use crate::core::access::provenance::Introducer;
 use crate::core::access::revocation::RevocationList;
-use crate::core::access::token::TokenTable;
+use crate::core::access::token::{TokenRecord, TokenTable};
 use crate::core::ids::NodeId;
-use crate::core::member::{MemberState, find};
+use crate::core::member::{MemberState, find, name_of};
 use crate::core::stable_hash::hex256;
 use crate::gossip::keys::Fact;
 use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
+use crate::wire::message::{Request, Response, StreamKind};
 
 /// Interval at which this peer compares its state hash with those of the other peers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +36,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A restarted peer rejects all tokens until it has synchronized with another peer, because a token may have been removed while
 /// it was down. After this timeout (an estimate), it accepts tokens anyway, so that an isolated peer can resume service.
 const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(15);
-/// Maximum size of the audit entries in one response. Even with a full token table (600 kB), the response stays below the 1 MiB
+/// Maximum size of the audit entries in one response. Even with a full token table (700 KiB), the response stays below the 1 MiB
 /// message limit.
 const RECORD_BYTES_MAX: usize = 256 * 1024;
 
@@ -82,6 +84,8 @@ impl SharedAccess {
         let mut published = String::new();
         let mut turn = 0_usize;
         while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
+            // A crash or a cancelled request may have come between a revocation and the removal of its tokens.
+            self.drop_revoked_tokens().await;
             let root = self.root_hash();
             if root != published {
                 self.me.publish(&Fact::AccessRoot(root.clone()));
@@ -129,9 +133,21 @@ impl SharedAccess {
         }
     }
 
-    pub async fn answer(&self, theirs: TokenTable, seen: &AuditSeen) -> Response {
+    /// Drops the tokens that revoked peers introduced, and returns them.
+    pub async fn drop_revoked_tokens(&self) -> Vec<TokenRecord> {
+        let dropped = self.tokens.change(|table| Ok(table.drop_revoked(&self.revocations.list())));
+        let dropped = dropped.await.unwrap_or_else(|error| {
+            warn!(%error, "the tokens of a revoked peer are rejected, but could not be removed from disk");
+            Vec::new()
+        });
+        let caller = Caller::user(&format!("peer {}", self.me.name()), None, "a revocation");
+        self.audit_tokens(&caller, "drop", &dropped).await;
+        dropped
+    }
+
+    pub async fn answer(&self, theirs: TokenTable, seen: &AuditSeen, sender: &NodeId, key: Option<&Introducer>) -> Response {
         let answered = async {
-            self.merge_tokens(theirs).await;
+            self.merge_tokens(theirs, sender, key).await;
             self.audit.after(seen.clone(), RECORD_BYTES_MAX).await
         };
         match answered.await {
@@ -146,8 +162,8 @@ impl SharedAccess {
     }
 
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.
-    pub async fn handle_revocations(&self, theirs: RevocationList) -> Response {
-        self.merge_revocations(theirs).await;
+    pub async fn handle_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) -> Response {
+        self.merge_revocations(theirs, key).await;
         Response::RevocationsShared {
             list: Json::new(self.revocations.list()),
         }
@@ -155,27 +171,38 @@ impl SharedAccess {
 
     /// Synchronizes with one peer. Returns false if that peer did not respond.
     async fn exchange(&self, address: SocketAddr) -> bool {
-        let (has_revocations, has_tokens) = tokio::join!(self.exchange_revocations(address), self.exchange_tokens(address));
-        has_revocations && has_tokens
+        // Revocations come first, so that a peer that has just started accepts no token of a peer that was revoked meanwhile.
+        self.exchange_revocations(address).await && self.exchange_tokens(address).await
+    }
+
+    /// Sends a request, and returns the response together with the identity that the responding peer has proved.
+    async fn ask(&self, address: SocketAddr, request: &Request) -> Option<(Response, NodeId, Option<Introducer>)> {
+        let asked = async {
+            let mut stream = self.me.endpoint().open(address, StreamKind::Control).await.ok()?;
+            stream.send(request).await.ok()?;
+            let response = stream.recv().await.ok()?;
+            Some((response, stream.peer().clone(), stream.introducer()))
+        };
+        timeout(RESPONSE_TIMEOUT, asked).await.ok()?
     }
 
     /// Exchanges revocations with one peer. Returns whether that peer now has all of this peer's revocations.
     async fn exchange_revocations(&self, address: SocketAddr) -> bool {
-        let mine = self.revocations.list();
-        let has_none = mine.is_empty();
-        let question = Request::ShareRevocations { list: Json::new(mine) };
-        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
-        let Ok(Ok(Response::RevocationsShared { list })) = asked else {
-            return has_none;
+        let list = Json::new(self.revocations.list());
+        let Some((Response::RevocationsShared { list }, _, key)) = self.ask(address, &Request::ShareRevocations { list }).await
+        else {
+            return false;
         };
-        self.merge_revocations(list.into_inner()).await;
+        self.merge_revocations(list.into_inner(), key.as_ref()).await;
         true
     }
 
-    async fn merge_revocations(&self, theirs: RevocationList) {
-        if let Err(error) = self.revocations.merge(theirs).await {
+    async fn merge_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) {
+        let Some(key) = key.cloned() else { return };
+        if let Err(error) = self.revocations.change(move |list| list.merge(theirs, &key.into())).await {
             warn!(%error, "revocations from another peer are in effect, but could not be written to disk");
         }
+        self.drop_revoked_tokens().await;
     }
 
     async fn exchange_tokens(&self, address: SocketAddr) -> bool {
@@ -183,40 +210,67 @@ impl SharedAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
         };
-        let asked = timeout(RESPONSE_TIMEOUT, self.me.endpoint().request(address, &question)).await;
-        let Ok(Ok(Response::AccessShared { tokens, records })) = asked else {
+        let Some((Response::AccessShared { tokens, records }, sender, key)) = self.ask(address, &question).await else {
             return false;
         };
-        self.merge_tokens(tokens.into_inner()).await;
+        self.merge_tokens(tokens.into_inner(), &sender, key.as_ref()).await;
         self.outdated_until.send_replace(None);
         // To prevent forgery, accept a live peer's audit entries only from that peer itself. Entries relayed by another peer are
         // accepted only if their author is down or unknown.
         let peers = self.me.membership().facts().borrow().clone();
-        let is_forged = |list: &NodeId| {
-            let owner = list.0.split('/').next();
+        let is_forged = |record: &AuditRecord| {
+            let owner = record.author();
             peers
                 .iter()
                 .any(|peer| Some(peer.id.0.as_str()) == owner && (peer.is_self || peer.is_live() && peer.address != address))
         };
         let mut records = records.into_inner();
-        records.retain(|record| !is_forged(&record.node));
+        records.retain(|record| !is_forged(record));
+        let records = admit_records(records, &sender, self.audit.seen());
         if let Err(error) = self.audit.merge(records).await {
             warn!(%error, "cannot store audit log entries from another peer");
         }
         true
     }
 
-    async fn merge_tokens(&self, theirs: TokenTable) {
+    async fn merge_tokens(&self, theirs: TokenTable, sender: &NodeId, key: Option<&Introducer>) {
+        let Some(key) = key else { return };
         let now = self.me.wall_ms() / 1000;
-        if let Err(error) = self.tokens.change(|mine| Ok(mine.merge(theirs, now))).await {
-            warn!(%error, "cannot store tokens from another peer");
-        }
+        let via = key.clone().into();
+        let merged = self
+            .tokens
+            .change(|mine| Ok(mine.merge(theirs, &via, &self.revocations.list(), now)));
+        let arrived = match merged.await {
+            Ok(arrived) => arrived,
+            Err(error) => return warn!(%error, "cannot store tokens from another peer"),
+        };
+        let origin = match key {
+            Introducer::Key(name) => format!("{sender} with the key of {name}"),
+            Introducer::Node(_) => format!("{sender} with the cluster key"),
+        };
+        let name = format!("peer {}", name_of(&self.me.roster().borrow(), sender));
+        self.audit_tokens(&Caller::user(&name, None, &origin), "receive", &arrived)
+            .await;
+    }
+
+    async fn audit_tokens(&self, caller: &Caller, action: &str, tokens: &[TokenRecord]) {
+        let entries = tokens.iter().map(|token| {
+            let arguments = format!("{action} {} --role {} --jobs {}", token.name(), token.role, token.jobs);
+            AuditEntry {
+                at: self.me.now_rfc3339(),
+                peer: self.me.name().to_owned(),
+                is_of_peer: true,
+                ..AuditEntry::new(caller, "token", &arguments, "")
+            }
+        });
+        let writes: Vec<_> = entries.map(|entry| self.audit.write(entry, false)).collect();
+        join_all(writes).await;
     }
 
     /// Returns the hash of this peer's tokens, revocations and audit log positions.
     fn root_hash(&self) -> String {
         let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
-        let revoked = serde_json::to_string(&self.revocations.list()).expect("a map with text keys serializes");
+        let revoked = self.revocations.list().root_hash();
         let all = format!("{}{seen}{revoked}", self.tokens.table().root_hash());
         hex256(all.as_bytes())[..16].to_owned()
     }

@@ -30,16 +30,16 @@ impl Revocations {
         self.filter.list()
     }
 
-    /// Merges `other` into the list, and returns once the result is enforced and on disk.
+    /// Applies `change` to the list, and returns once the result is enforced and on disk.
     ///
     /// # Errors
-    /// The disk write failed. The merged list is still enforced, and the next call retries the write.
-    pub async fn merge(&self, other: RevocationList) -> Result<(), StoreError> {
+    /// The disk write failed. The changed list is still enforced, and the next call retries the write.
+    pub async fn change(&self, change: impl FnOnce(&mut RevocationList) + Send + 'static) -> Result<(), StoreError> {
         let Self { store, filter, stored } = self.clone();
-        let merging = spawn_blocking(move || {
+        let changing = spawn_blocking(move || {
             let mut stored = stored.lock().unwrap_or_else(PoisonError::into_inner);
             let mut list = filter.list();
-            list.merge(other);
+            change(&mut list);
             if list != *stored {
                 info!(revoked = ?list.names(), "the list of revoked peers changed");
                 filter.set_list(list.clone());
@@ -48,6 +48,6 @@ impl Revocations {
             }
             Ok(())
         });
-        merging.await.expect("writing does not panic, and nobody cancels it")
+        changing.await.expect("writing does not panic, and nobody cancels it")
     }
 }

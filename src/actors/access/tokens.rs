@@ -41,16 +41,16 @@ impl Tokens {
         self.table.borrow().clone()
     }
 
-    /// Applies `change` to the token table, and returns once the result is on disk. The closure returns whether it modified the
-    /// table.
+    /// Applies `change` to the token table, and returns its result once the table is on disk.
     ///
     /// # Errors
     /// `change` returned an error, or the disk write failed. The table is unchanged.
-    pub async fn change(&self, change: impl FnOnce(&mut TokenTable) -> Result<bool, TokenError>) -> Result<(), TokenChangeError> {
+    pub async fn change<T>(&self, change: impl FnOnce(&mut TokenTable) -> Result<T, TokenError>) -> Result<T, TokenChangeError> {
         let _alone = self.change.lock().await;
         let mut table = (*self.table()).clone();
-        if !change(&mut table)? {
-            return Ok(());
+        let result = change(&mut table)?;
+        if table == *self.table() {
+            return Ok(result);
         }
         let store = self.store.clone();
         let table = Arc::new(table);
@@ -58,6 +58,6 @@ impl Tokens {
         let written = spawn_blocking(move || store.set_tokens(&written)).await;
         written.expect("writing does not panic, and nobody cancels it")?;
         self.table.send_replace(table);
-        Ok(())
+        Ok(result)
     }
 }

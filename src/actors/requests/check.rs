@@ -290,6 +290,7 @@ impl CheckRun<'_> {
             writers: writers_of_cluster(self.peer.jobs(), self.spec, &own).await,
             rings: topology.rings,
             guarded: topology.guarded,
+            visible: self.peer.caller().jobs().clone(),
             replica: Some(replica_ids(self.peer, self.spec)),
             ..CheckRequest::new(part, self.spec)
         };

@@ -10,6 +10,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
+use crate::actors::request_work;
 use crate::actors::requests::check::{self, require_connected};
 use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
@@ -37,18 +38,22 @@ pub(crate) fn share_target(one: &JobSpec, other: &JobSpec) -> bool {
 /// Returns the findings for `peer plan` about other jobs that write to the same tables as this job.
 pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<Finding> {
     let of_cluster = writers_of_cluster(peer.jobs(), spec, own).await;
+    let visible = peer.caller().jobs();
     let mut findings = match writers_of_target(peer.me(), spec, own).await {
-        Ok(of_target) => overlap::findings(own, &[of_target, of_cluster].concat()),
+        Ok(of_target) => overlap::findings(own, &[of_target, of_cluster].concat(), visible),
         Err(reason) => {
-            let mut findings = overlap::findings(own, &of_cluster);
+            let mut findings = overlap::findings(own, &of_cluster, visible);
             findings.push(overlap::target_unavailable(&reason));
             findings
         }
     };
     findings.retain(|finding| finding.severity > Severity::Ok);
     let Topology {
-        rings, duplicate_path, ..
+        mut rings,
+        duplicate_path,
+        ..
     } = topology(peer.jobs(), spec, own).await;
+    rings.iter_mut().for_each(|ring| ring.hide_jobs(visible));
     // For a job with a loop guard, report the replication ring even if it has no problems.
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
@@ -63,13 +68,14 @@ pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[J
     let table = jobs.view();
     let spec = with_primaries(spec.clone());
     let own = own.to_vec();
-    let writers = tokio::task::spawn_blocking(move || {
-        let others = table.records().filter(|record| record.is_alive() && record.name != spec.name);
+    let writers = request_work::run(move |cancel| {
+        let records = table.records().take_while(|_| !cancel.is_cancelled());
+        let others = records.filter(|record| record.is_alive() && record.name != spec.name);
         let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
         let of_target = specs.filter(|other| overlap::has_same_target(&spec, other));
         of_target.flat_map(|other| overlap::overlaps_with_job(&other, &own)).collect()
     });
-    writers.await.expect("comparing names does not panic, and nobody cancels it")
+    writers.await
 }
 
 pub(super) struct Topology {
@@ -85,8 +91,9 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
     let table = jobs.view();
     let spec = with_primaries(spec.clone());
     let own = own.to_vec();
-    let found = tokio::task::spawn_blocking(move || {
-        let others = table.records().filter_map(|record| OtherJob::new(record));
+    let found = request_work::run(move |cancel| {
+        let records = table.records().take_while(|_| !cancel.is_cancelled());
+        let others = records.filter_map(|record| OtherJob::new(record));
         let others: Vec<_> = others
             .map(|other| OtherJob {
                 spec: with_primaries(other.spec),
@@ -99,7 +106,7 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
             duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });
-    found.await.expect("comparing names does not panic, and nobody cancels it")
+    found.await
 }
 
 async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, String> {

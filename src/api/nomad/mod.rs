@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::request_work;
 use crate::api::connection::ListenSocket;
 use crate::api::http::{self, HttpState, RequestPermit};
 use crate::api::local_callers::LocalCallers;
@@ -222,6 +223,7 @@ impl NomadCall {
 
     /// Validates only the job file and does not connect to any database, as in Nomad.
     async fn validate(&self) -> Result<Value, CommandError> {
+        let _admitted = request_work::admit_job_file(&self.context.caller).await;
         let (_, notes) = self.job_text()?.parse_with_notes().await?;
         Ok(json!({ "DriverConfigValidated": true, "Error": "", "Warnings": check::lines(&note_lines(notes), WIDTH_DEFAULT) }))
     }

@@ -1,12 +1,14 @@
 //! `revoke`: bans one peer from the cluster, while the other peers keep their keys (docs/operations/security.md).
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::Args;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::peer_name;
+use crate::commands::arguments::{parse_label, peer_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -14,6 +16,8 @@ use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::ids::NodeId;
+use crate::core::label::Label;
 use crate::core::member::Member;
 
 /// Ban a peer from the cluster; other keys stay valid
@@ -37,8 +41,6 @@ pub struct RevokePeer {
     pub undo: bool,
 }
 
-const NODES_PER_ENTRY: usize = 12;
-
 impl PeerCommand for RevokePeer {
     type Answer = RevocationView;
 
@@ -49,38 +51,51 @@ impl PeerCommand for RevokePeer {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<RevocationView, CommandError> {
-        let roster = peer.view().roster;
-        let mut list = peer.access().revocations.list();
-        let named: Vec<&Member> = roster.iter().filter(|member| member.name == self.peer).collect();
-        self.check(&roster, list.has_name(&self.peer))?;
-        if self.undo {
-            list.undo(&self.peer);
-        } else {
-            let nodes = named.iter().map(|member| member.id.clone()).collect();
-            let mut names = peer.me().endpoint().revocations().key_names(&nodes);
-            names.insert(self.peer.clone());
-            for name in names {
-                // Split the peer's ids across several revocation entries. An entry has a maximum size, and a hostile member may
-                // have used any number of ids.
-                list.revoke(peer.new_id(), &name, nodes.iter().take(NODES_PER_ENTRY).cloned().collect());
-                for more in nodes.iter().cloned().collect::<Vec<_>>().chunks(NODES_PER_ENTRY).skip(1) {
-                    list.revoke(peer.new_id(), &name, more.iter().cloned().collect());
-                }
+        let name = parse_label("peer name", &self.peer, "see `members` for the names")?;
+        let view = peer.view();
+        let access = peer.access();
+        let before = access.revocations.list();
+        self.check(&view.roster, before.has_name(&self.peer))?;
+        let named: Vec<&Member> = view.roster.iter().filter(|member| member.name == self.peer).collect();
+        let mut nodes: Vec<NodeId> = named.iter().map(|member| member.id.clone()).collect();
+        // A revocation holds only a few ids, and those in use matter most.
+        nodes.sort_by_key(|node| !view.is_live(node));
+        let mut names = peer.me().endpoint().revocations().key_names(&nodes.iter().cloned().collect());
+        names.insert(self.peer.clone());
+        let keys = names.iter().filter_map(|name| Some((peer.new_id(), Label::parse(name)?)));
+        let keys: Vec<_> = keys.collect();
+        let via = peer.caller().via().clone();
+        let is_undo = self.undo;
+        let tokens = access.tokens.table();
+        let stored = access.revocations.change(move |list| {
+            if is_undo {
+                return list.undo(&name, &via);
             }
-        }
-        let stored = peer.access().revocations.merge(list).await;
-        let mut reached = peer.access().exchange_with_all().await;
+            for (id, name) in keys {
+                list.revoke(&id, name, &nodes, &via);
+            }
+        });
+        let stored = stored.await;
+        let after = access.revocations.list();
+        access.drop_revoked_tokens().await;
+        let mut reached = access.exchange_with_all().await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
-        if !self.undo && !peer.access().revocations.list().has_name(&self.peer) {
-            let fix = "`peer members` lists the revoked names; remove those that you do not recognize \
-             with `peer node revoke NAME --undo`";
+        if !self.undo && !after.has_name(&self.peer) {
             return Err(CommandError::local(
                 "revocation",
-                "the revocation list is full",
+                "the revocation list is full, mostly of entries from the peers that introduced this token",
                 "room for another revocation",
-                fix,
+                "run the command on a peer's machine, without a token",
             ));
         }
+        // Compare the tables only now, because a token that the revoked peer merely relayed has been received again.
+        let remaining = access.tokens.table();
+        let is_kept = |name: &str| remaining.active().any(|(kept, _)| kept == name);
+        let removed = tokens
+            .active()
+            .filter(|(name, token)| after.taints(&token.via) && !is_kept(name));
+        let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
+        let reinstated = &(&after.names() - &before.names()) - &names;
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),
@@ -88,6 +103,8 @@ impl PeerCommand for RevokePeer {
             revoked: !self.undo,
             seen_by: reached.peers,
             silent: reached.silent,
+            removed_tokens,
+            reinstated,
         })
     }
 }
@@ -146,6 +163,12 @@ pub struct RevocationView {
     pub seen_by: usize,
     /// Names of the peers that have not received the change yet.
     pub silent: Vec<String>,
+    /// Names of the tokens that the revoked peer had introduced.
+    #[serde(default)]
+    pub removed_tokens: BTreeSet<String>,
+    /// Names of the peers that are revoked again, because their revocation had been lifted through the revoked peer.
+    #[serde(default)]
+    pub reinstated: BTreeSet<String>,
 }
 
 impl ResponseText for RevocationView {
@@ -162,6 +185,17 @@ impl ResponseText for RevocationView {
                 "Warning: not confirmed by {}. A peer that is down is updated when it returns; a peer whose version lacks \
                  revocations ignores the change.",
                 self.silent.join(", ")
+            );
+        }
+        if !self.removed_tokens.is_empty() {
+            let tokens = self.removed_tokens.iter().join(", ");
+            let _ = writeln!(text, "Removed the tokens that {name} introduced: {tokens}.");
+        }
+        if !self.reinstated.is_empty() {
+            let peers = self.reinstated.iter().join(", ");
+            let _ = writeln!(
+                text,
+                "Revoked again, because the revocation was lifted through {name}: {peers}."
             );
         }
         if self.revoked {

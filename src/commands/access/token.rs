@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::access::tokens::TokenChangeError;
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::{label_of, parse_field};
+use crate::commands::arguments::{parse_field, parse_label};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
@@ -20,6 +20,7 @@ use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::label::Label;
 use crate::core::size::{format_time, parse_time};
 
 /// Manage access tokens for programs and other machines
@@ -46,7 +47,7 @@ pub enum TokenAction {
         /// Name of the token
         #[arg(value_parser = token_name)]
         #[serde(deserialize_with = "read_token_name")]
-        name: String,
+        name: Label,
     },
 }
 
@@ -57,7 +58,7 @@ pub struct AddToken {
     /// A name for the token, shown in the audit log and in job histories
     #[arg(value_parser = token_name)]
     #[serde(deserialize_with = "read_token_name")]
-    pub name: String,
+    pub name: Label,
     /// viewer: read-only; operator: controls jobs and sees row data; admin: full access
     #[arg(long, value_parser = role)]
     pub role: Role,
@@ -98,11 +99,11 @@ fn seconds(text: &str) -> Result<u64, CommandError> {
     time.map(|time| time.as_secs()).ok_or_else(unfit)
 }
 
-fn token_name(name: &str) -> Result<String, CommandError> {
-    label_of("token name", name, "see `token list`")
+fn token_name(name: &str) -> Result<Label, CommandError> {
+    parse_label("token name", name, "see `token list`")
 }
 
-fn read_token_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+fn read_token_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Label, D::Error> {
     parse_field(deserializer, token_name)
 }
 
@@ -158,36 +159,37 @@ impl PeerCommand for TokenCommand {
                     role: add.role,
                     jobs: add.jobs,
                     expires_at: add.ttl.map(|seconds| now.saturating_add(seconds)),
+                    via: peer.caller().via().clone(),
                 };
                 let added = tokens.change(|table| {
                     table.prune_expired(now);
-                    table.add(&add.name, &token, new, &author, &at).map(|()| true)
+                    table.add(&add.name, &token, new, &author, &at)
                 });
                 added.await.map_err(|error| refused(&add.name, error))?;
                 (add.name, Some(token))
             }
             TokenAction::Remove { name } => {
-                let removed = tokens.change(|table| table.remove(&name, &author, &at).map(|()| true));
+                let removed = tokens.change(|table| table.remove(&name, &author, &at));
                 removed.await.map_err(|error| refused(&name, error))?;
                 (name, None)
             }
         };
         let reached = peer.access().exchange_with_all().await;
         let table = tokens.table();
-        let record = table.active().find(|(living, _)| *living == name);
+        let record = table.active().find(|(living, _)| *living == name.as_str());
         Ok(TokensView {
             tokens: record
                 .map(|(name, record)| TokenView::new(name, record, now))
                 .into_iter()
                 .collect(),
-            removed: token.is_none().then_some(name),
+            removed: token.is_none().then(|| name.to_string()),
             token,
             silent: reached.silent,
         })
     }
 }
 
-fn refused(name: &str, error: TokenChangeError) -> CommandError {
+fn refused(name: &Label, error: TokenChangeError) -> CommandError {
     let (found, expected, fix) = match &error {
         TokenChangeError::Store(error) => return CommandError::new(CommandErrorKind::NotReady, error.fault()),
         TokenChangeError::Refused(TokenError::Exists) => (
@@ -237,6 +239,9 @@ pub struct TokenView {
     pub ends_in_s: Option<u64>,
     pub by: String,
     pub at: String,
+    /// The keys through which the token reached the answering peer. Unlike `by`, the sender cannot omit its key from them.
+    #[serde(default)]
+    pub via: Vec<String>,
 }
 
 impl TokenView {
@@ -246,8 +251,9 @@ impl TokenView {
             role: record.role,
             jobs: record.jobs.to_string(),
             ends_in_s: record.expires_at.map(|end| end.saturating_sub(now)),
-            by: record.author.clone(),
-            at: record.at.clone(),
+            by: record.author.as_str().to_owned(),
+            at: record.at.as_str().to_owned(),
+            via: record.via.introducers().iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -299,10 +305,11 @@ impl ResponseText for TokensView {
                 token.jobs.clone(),
                 end,
                 token.by.clone(),
+                token.via.join(", "),
             ]
         };
         table(
-            &["TOKEN", "ROLE", "JOBS", "ENDS", "MADE BY"],
+            &["TOKEN", "ROLE", "JOBS", "ENDS", "MADE BY", "VIA"],
             self.tokens.iter().map(row),
             width,
         )

@@ -15,7 +15,7 @@ use tokio::task::block_in_place;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::commands::arguments::duration;
-use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
@@ -84,6 +84,9 @@ pub struct SaveSnapshot {
     /// Keep the passwords that are written in jobs, in plain text
     #[arg(long)]
     pub with_passwords: bool,
+    /// Saves only what another cluster needs to mirror the caller's jobs.
+    #[arg(skip)]
+    pub mirror: bool,
 }
 
 /// The arguments of `cluster snapshot restore`.
@@ -118,8 +121,12 @@ impl PeerCommand for SnapshotCommand {
     const TIMEOUT: Duration = Duration::from_secs(120);
 
     fn access(&self) -> Access<'_> {
-        // Saving changes nothing, but is treated as a change so that the audit log shows who took a snapshot.
-        Access::write(Role::Admin, AccessScope::Cluster)
+        match &self.action {
+            SnapshotAction::Save(save) if save.mirror && !save.with_passwords => Access::read(Role::Viewer, AccessScope::Jobs),
+            SnapshotAction::Restore(restore) if restore.mirror => Access::write(Role::Admin, AccessScope::Jobs),
+            // Saving changes nothing, but is treated as a change so that the audit log shows who took a snapshot.
+            _ => Access::write(Role::Admin, AccessScope::Cluster),
+        }
     }
 
     fn audit_arguments(&self) -> Option<String> {
@@ -149,14 +156,16 @@ impl PeerCommand for SnapshotCommand {
         peer.access().exchange_with_all().await;
         match &self.action {
             SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotResponse::Restored),
-            _ => Ok(SnapshotResponse::Saved {
-                snapshot: block_in_place(|| take_snapshot(peer, self.has_passwords()).encode()),
-            }),
+            action => {
+                let is_for_mirror = matches!(action, SnapshotAction::Save(save) if save.mirror);
+                let snapshot = block_in_place(|| take_snapshot(peer, self.has_passwords(), is_for_mirror).encode());
+                Ok(SnapshotResponse::Saved { snapshot })
+            }
         }
     }
 }
 
-fn take_snapshot(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
+fn take_snapshot(peer: &PeerHandle, has_passwords: bool, is_for_mirror: bool) -> ClusterSnapshot {
     let origin = SnapshotOrigin {
         cluster_id: peer.me().cluster_id().clone(),
         at: peer.now_rfc3339(),
@@ -172,6 +181,9 @@ fn take_snapshot(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
     if !has_passwords {
         snapshot.remove_passwords();
     }
+    if is_for_mirror {
+        snapshot.retain_jobs(|job| peer.caller().covers(job));
+    }
     snapshot
 }
 
@@ -186,6 +198,9 @@ impl RestoreSnapshot {
 
     async fn run(&self, peer: &PeerHandle) -> Result<RestoreView, CommandError> {
         let snapshot = block_in_place(|| ClusterSnapshot::decode(&self.text)).map_err(CommandError::invalid)?;
+        snapshot
+            .validate_records(peer.wall_ms().saturating_mul(1000))
+            .map_err(CommandError::invalid)?;
         if self.mirror {
             return mirror(peer, &snapshot).await;
         }
@@ -194,7 +209,9 @@ impl RestoreSnapshot {
             .check_for(peer.me().cluster_id(), peer.name(), revocations.list())
             .map_err(CommandError::invalid)?;
         // Restore revocations first, so that revoked peers cannot read the restored jobs.
-        let stored = revocations.merge(snapshot.revocations().clone()).await;
+        let saved = snapshot.revocations().clone();
+        let via = peer.caller().via().clone();
+        let stored = revocations.change(move |list| list.merge(saved, &via)).await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         let tokens = self.restore_tokens(peer, &snapshot).await?;
         peer.access().exchange_with_all().await;
@@ -221,17 +238,17 @@ impl RestoreSnapshot {
     /// Restores nothing if a peer listed in the snapshot is still alive, because the cluster has then lost no tokens.
     async fn restore_tokens(&self, peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<BTreeSet<String>, CommandError> {
         let view = peer.view();
-        let mut names = BTreeSet::new();
-        if self.tokens && !snapshot.origin().peers.iter().any(|id| view.is_live(id)) {
-            let stored = peer.access().tokens.change(|table| {
-                names = table.restore(snapshot.tokens())?;
-                Ok(true)
-            });
-            stored
-                .await
-                .map_err(|error| CommandError::not_ready("the token table", &error.to_string()))?;
+        if !self.tokens || snapshot.origin().peers.iter().any(|id| view.is_live(id)) {
+            return Ok(BTreeSet::new());
         }
-        Ok(names)
+        let access = peer.access();
+        let now = peer.wall_ms() / 1000;
+        let restored = access
+            .tokens
+            .change(|table| table.restore(snapshot.tokens(), peer.caller().via(), &access.revocations.list(), now));
+        restored
+            .await
+            .map_err(|error| CommandError::not_ready("the token table", &error.to_string()))
     }
 }
 
@@ -248,9 +265,12 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
         ));
     }
     let mut records = BTreeMap::new();
-    let (jobs, groups): (Vec<_>, Vec<_>) = snapshot.records().iter().partition(|record| record.name.is_valid());
-    // Skip the database groups that this cluster's own (not mirrored) jobs use. Overwriting such a group could redirect those
-    // jobs to another server.
+    let caller = peer.caller();
+    let (mut jobs, groups): (Vec<_>, Vec<_>) = snapshot.records().iter().partition(|record| record.name.is_valid());
+    jobs.retain(|record| record.is_alive() || caller.covers(&record.name));
+    jobs.iter().try_for_each(|record| check_job(caller, &record.name))?;
+    // Skip the database groups that are used by this cluster's own (not mirrored) jobs, or by jobs that the caller cannot access.
+    // Overwriting such a group could redirect those jobs to another server.
     let groups_of = |record: &JobRecord| {
         record
             .job_spec()
@@ -260,7 +280,7 @@ async fn mirror(peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<Restore
     let table = peer.jobs().view();
     let own: BTreeSet<_> = table
         .records()
-        .filter(|record| record.is_alive() && record.mirrored_from().is_none())
+        .filter(|record| record.is_alive() && (record.mirrored_from().is_none() || !caller.covers(&record.name)))
         .flat_map(|record| groups_of(record))
         .collect();
     let needed: BTreeSet<_> = jobs.iter().flat_map(|record| groups_of(record)).collect();

@@ -16,7 +16,6 @@ use crate::commands::job_change::{live_job, table_error};
 use crate::commands::text::{duration_ms, write_wrapped};
 use crate::commands::time_format::{clock_time, since, span};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::core::access::role::Role;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::rule::AlertRule;
@@ -26,6 +25,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Incarnation;
 use crate::core::job::register::Register;
+use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::size::{TIME_FORM, parse_time_ms};
 use crate::core::wall_time::rfc3339;
 

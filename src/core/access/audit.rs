@@ -10,9 +10,17 @@ use serde::{Deserialize, Serialize};
 use crate::core::access::caller::Caller;
 use crate::core::default_value::is_default;
 use crate::core::ids::{JobName, NodeId};
+use crate::core::label::is_label;
 use crate::core::printable::one_line;
 
 const TEXT_CHARS_MAX: usize = 300;
+/// Lists that other peers relay are accepted up to this number, and a peer's own lists up to twice this number. `AuditSeen` is
+/// sent together with the token table, so an unlimited number of lists would stop the removal of a token from propagating.
+const LISTS_MAX: usize = 1000;
+/// Suffix appended to a peer's id to name its list of refused or failed commands. Peer ids never contain a slash.
+pub const REFUSED: &str = "/refused";
+/// Suffix appended to a peer's id to name its list of requests from other peers.
+pub const PEER_REQUESTS: &str = "/peers";
 
 /// The sequence number of the newest known entry in each audit list. A peer records successful commands in a list under its own
 /// id, and refused or failed commands in a separate list.
@@ -73,6 +81,25 @@ impl AuditEntry {
         }
     }
 
+    /// Returns the entry as it is stored and shown, whoever wrote it: each text is one short line, and the job's name is valid.
+    #[must_use]
+    pub fn normalized(mut self) -> Self {
+        for text in [
+            &mut self.at,
+            &mut self.peer,
+            &mut self.who,
+            &mut self.from,
+            &mut self.command,
+            &mut self.arguments,
+            &mut self.reason,
+            &mut self.refused,
+        ] {
+            *text = truncate(text);
+        }
+        self.job = self.job.filter(JobName::is_valid);
+        self
+    }
+
     /// Whether the entry records a user's successful command, rather than a refusal or a request from another peer.
     pub fn is_user_change(&self) -> bool {
         self.refused.is_empty() && !self.is_of_peer
@@ -96,6 +123,28 @@ pub struct AuditRecord {
     pub entry: AuditEntry,
 }
 
+impl AuditRecord {
+    /// Returns the id of the peer that the list belongs to; `None` if no peer can have such a list.
+    pub fn author(&self) -> Option<&str> {
+        let list = self.node.0.as_str();
+        let id = [REFUSED, PEER_REQUESTS].iter().find_map(|suffix| list.strip_suffix(suffix));
+        Some(id.unwrap_or(list)).filter(|id| is_label(id))
+    }
+}
+
+/// Returns the records from `sender` that may be stored by a peer that already has the lists in `seen`.
+pub fn admit_records(mut records: Vec<AuditRecord>, sender: &NodeId, mut seen: AuditSeen) -> Vec<AuditRecord> {
+    records.retain(|record| {
+        let Some(author) = record.author() else { return false };
+        let lists_max = if author == sender.0 { 2 * LISTS_MAX } else { LISTS_MAX };
+        if seen.len() < lists_max {
+            seen.entry(record.node.clone()).or_default();
+        }
+        seen.contains_key(&record.node)
+    });
+    records
+}
+
 fn truncate(text: &str) -> String {
     let mut cut: String = one_line(text).chars().take(TEXT_CHARS_MAX).collect();
     if cut.len() < text.len() && cut.chars().count() == TEXT_CHARS_MAX {
@@ -114,6 +163,23 @@ mod tests {
         let entry = AuditEntry::new(&caller, "set", &"x".repeat(5000), "one\ntwo");
         assert_eq!(entry.arguments.chars().count(), TEXT_CHARS_MAX + 1);
         assert_eq!(entry.reason, "one\\ntwo");
+    }
+
+    #[test]
+    fn member_cannot_add_invalid_or_unlimited_lists() {
+        let relayed = (0..5000).map(|number| format!("n{number}/peers"));
+        let lists = ["a b".to_owned(), "n/other".to_owned()].into_iter().chain(relayed);
+        let records = lists.chain(["sender".to_owned()]).map(|list| AuditRecord {
+            node: NodeId(list),
+            number: 1,
+            entry: AuditEntry::default(),
+        });
+        let admitted = admit_records(records.collect(), &NodeId("sender".into()), AuditSeen::new());
+        assert_eq!(admitted.len(), LISTS_MAX + 1);
+        assert_eq!(
+            [admitted[0].author(), admitted[LISTS_MAX].author()],
+            [Some("n0"), Some("sender")]
+        );
     }
 
     #[test]

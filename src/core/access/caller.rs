@@ -4,6 +4,7 @@
 //! command.
 
 use crate::core::access::job_pattern::JobPattern;
+use crate::core::access::provenance::Provenance;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 
@@ -14,6 +15,7 @@ pub struct Caller {
     origin: String,
     role: Option<Role>,
     jobs: JobPattern,
+    via: Provenance,
 }
 
 impl Caller {
@@ -25,6 +27,7 @@ impl Caller {
             origin: origin.to_owned(),
             role,
             jobs: JobPattern::default(),
+            via: Provenance::default(),
         }
     }
 
@@ -34,7 +37,18 @@ impl Caller {
             origin: origin.to_owned(),
             role: Some(role),
             jobs,
+            via: Provenance::default(),
         }
+    }
+
+    #[must_use]
+    pub fn introduced_by(self, via: Provenance) -> Self {
+        Self { via, ..self }
+    }
+
+    /// Returns the provenance of the caller's token. The access records that the caller writes inherit it.
+    pub fn via(&self) -> &Provenance {
+        &self.via
     }
 
     /// Creates an unidentified caller, of which only the address is known.

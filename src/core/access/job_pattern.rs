@@ -13,7 +13,7 @@ const CHARS_MAX: usize = 200;
 
 /// A pattern of job names. The default covers every job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
+#[serde(try_from = "String")]
 pub struct JobPattern(String);
 
 impl JobPattern {
@@ -32,6 +32,24 @@ impl JobPattern {
 
     pub fn covers(&self, job: &JobName) -> bool {
         self.is_everything() || self.0.split(',').any(|part| matches_glob(part, &job.0))
+    }
+
+    /// Returns `text`, which describes `job`, or a placeholder if the pattern does not cover that job.
+    pub fn reveal<'a>(&self, job: &str, text: &'a str) -> &'a str {
+        if self.covers(&JobName(job.to_owned())) {
+            text
+        } else {
+            "(hidden)"
+        }
+    }
+}
+
+/// The pattern that covers every job is serialized as an empty string.
+impl TryFrom<String> for JobPattern {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::parse(if text.is_empty() { "*" } else { &text }).ok_or("invalid pattern of job names")
     }
 }
 

@@ -2,8 +2,12 @@
 
 pub mod audit;
 pub mod caller;
+#[cfg(test)]
+mod hostile_member_tests;
 pub mod job_pattern;
+pub mod provenance;
 pub(crate) mod revocation;
 pub mod role;
 pub mod secret_policy;
 pub mod token;
+mod valid_entries;

@@ -1,125 +1,304 @@
-//! The peers that a cluster has revoked.
+//! The peers that a cluster has revoked (docs/decisions/access.md).
 //!
 //! `actors::access` stores and exchanges the list, and `transport` refuses connections from revoked peers. The list is an
-//! observed-remove set: lists merge in any order, and lifting a revocation does not undo a concurrent revocation made elsewhere.
+//! observed-remove set: lifting a revocation does not undo a concurrent revocation made elsewhere. A revocation stays lifted only
+//! as long as none of the keys that introduced the lifting is revoked.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::core::access::provenance::{Introducer, Provenance};
+use crate::core::access::valid_entries;
 use crate::core::ids::NodeId;
+use crate::core::label::Label;
+use crate::core::stable_hash::hex256;
+
+/// An entry takes at most 3.4 kB, so these two limits keep the whole list within one 1 MiB message.
+const REVOCATIONS_MAX: usize = 256;
+const NODES_MAX: usize = 12;
+/// Number of the oldest entries that are never evicted. A flood therefore cannot displace the revocations that preceded it.
+const PERMANENT_MAX: usize = REVOCATIONS_MAX / 2;
 
 /// All revocations of a cluster, each under a random id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct RevocationList(BTreeMap<String, Revocation>);
+pub struct RevocationList(#[serde(deserialize_with = "valid_entries::deserialize")] BTreeMap<Label, Revocation>);
 
-/// These two limits keep the whole list within one 1 MiB message, even if a hostile member adds entries. When the list is full,
-/// lifted revocations are evicted to make room.
-const REVOCATIONS_MAX: usize = 400;
-const REVOCATION_BYTES_MAX: usize = 1024;
-
-/// One revocation. When two entries with the same id are merged, the greater one by the derived ordering wins. `is_undone` must
-/// therefore stay the first field, so that a lifted revocation wins.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revocation {
     is_undone: bool,
     /// The peer's name. Every peer key issued for this name is refused.
-    name: String,
+    name: Label,
     /// The peer's known node ids. They identify a peer that uses the cluster key instead of its own peer key.
-    nodes: BTreeSet<NodeId>,
+    nodes: RevokedNodes,
+    /// The order in which the entries reached this peer.
+    #[serde(default)]
+    arrival: u64,
+    #[serde(default, skip_serializing_if = "Provenance::is_local")]
+    via: Provenance,
+    #[serde(default, skip_serializing_if = "Provenance::is_local")]
+    undone_via: Provenance,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "BTreeSet<Label>")]
+struct RevokedNodes(BTreeSet<Label>);
+
+impl TryFrom<BTreeSet<Label>> for RevokedNodes {
+    type Error = &'static str;
+
+    fn try_from(nodes: BTreeSet<Label>) -> Result<Self, Self::Error> {
+        if nodes.len() > NODES_MAX {
+            return Err("too many node ids");
+        }
+        Ok(Self(nodes))
+    }
+}
+
+impl Revocation {
+    fn names_any(&self, provenance: &Provenance) -> bool {
+        provenance.introducers().iter().any(|introducer| match introducer {
+            Introducer::Key(name) => self.name == *name,
+            Introducer::Node(id) => self.nodes.0.contains(id),
+        })
+    }
 }
 
 impl RevocationList {
-    /// Revokes a peer. `id` must not be in the list yet.
-    pub fn revoke(&mut self, id: String, name: &str, nodes: BTreeSet<NodeId>) {
+    /// Revokes a peer, and the first few of its `nodes`. `via` is the provenance of the caller.
+    pub fn revoke(&mut self, random: &str, name: Label, nodes: &[NodeId], via: &Provenance) {
+        let nodes = nodes.iter().filter_map(|node| Label::parse(&node.0));
         let revocation = Revocation {
             is_undone: false,
-            name: name.to_owned(),
-            nodes,
+            name,
+            nodes: RevokedNodes(nodes.take(NODES_MAX).collect()),
+            arrival: 0,
+            via: via.clone(),
+            undone_via: Provenance::default(),
         };
-        self.0.insert(id, revocation);
+        self.insert(derived_id(random), revocation);
+        self.evict();
+        self.reinstate();
     }
 
-    /// Lifts all revocations of the named peer that this list contains.
-    pub fn undo(&mut self, name: &str) {
-        for revocation in self.0.values_mut().filter(|revocation| revocation.name == name) {
-            revocation.is_undone = true;
+    /// Lifts all revocations of the named peer that this list contains. `via` is the provenance of the caller.
+    pub fn undo(&mut self, name: &Label, via: &Provenance) {
+        let ids = self.0.iter().filter(|(_, revocation)| revocation.name == *name);
+        for id in ids.map(|(id, _)| id.clone()).collect_vec() {
+            self.lift(&id, via.clone());
         }
     }
 
-    /// Merges another peer's list into this one.
-    pub fn merge(&mut self, theirs: Self) {
-        for (id, revocation) in theirs.0 {
-            let bytes = id.len() + revocation.name.len() + revocation.nodes.iter().map(|node| node.0.len() + 3).sum::<usize>();
-            if self.0.len() >= REVOCATIONS_MAX && !self.0.contains_key(&id) && !revocation.is_undone {
-                self.0.retain(|_, known| !known.is_undone);
-            }
-            let is_plain = |text: &str| !text.contains(char::is_control);
-            let fits = bytes <= REVOCATION_BYTES_MAX
-                && is_plain(&id)
-                && is_plain(&revocation.name)
-                && revocation.nodes.iter().all(|node| is_plain(&node.0));
-            if fits
-                && self
-                    .0
-                    .get(&id)
-                    .map_or(self.0.len() < REVOCATIONS_MAX, |mine| *mine < revocation)
+    /// Merges a list that `sender` has supplied.
+    pub fn merge(&mut self, theirs: Self, sender: &Provenance) {
+        let mut lifted = Vec::new();
+        let oldest_first = theirs.0.into_iter().sorted_by_key(|(_, revocation)| revocation.arrival);
+        for (mut id, mut revocation) in oldest_first.take(2 * REVOCATIONS_MAX) {
+            // An entry never changes its subject. Otherwise, a member could replace a revocation by reusing its id.
+            while self
+                .0
+                .get(&id)
+                .is_some_and(|known| known.name != revocation.name || known.nodes != revocation.nodes)
             {
-                self.0.insert(id, revocation);
+                id = derived_id(id.as_str());
             }
+            if revocation.is_undone {
+                // A peer cannot vouch for the lifting of its own revocation.
+                let via = revocation.undone_via.followed_by(sender);
+                let Some(via) = via.filter(|via| !revocation.names_any(via)) else {
+                    continue;
+                };
+                revocation.undone_via = via.clone();
+                lifted.push((id.clone(), via));
+            }
+            if !self.0.contains_key(&id) {
+                revocation.via = revocation.via.ending_with(sender);
+                self.insert(id, revocation);
+            }
+        }
+        self.evict();
+        self.reinstate();
+        for (id, via) in lifted {
+            self.lift(&id, via);
         }
     }
 
     /// Whether the peer keys of this name are refused.
     pub fn has_name(&self, name: &str) -> bool {
-        self.active().any(|revocation| revocation.name == name)
+        self.active().any(|revocation| revocation.name.as_str() == name)
     }
 
     /// Whether this node is refused, whatever key it has.
     pub fn has_node(&self, node: &NodeId) -> bool {
-        self.active().any(|revocation| revocation.nodes.contains(node))
+        self.active().any(|revocation| revocation.nodes.0.contains(node.0.as_str()))
+    }
+
+    /// Whether a record with this provenance has passed through a revoked peer.
+    pub fn taints(&self, provenance: &Provenance) -> bool {
+        self.active().any(|revocation| revocation.names_any(provenance))
     }
 
     pub fn names(&self) -> BTreeSet<String> {
-        self.active().map(|revocation| revocation.name.clone()).collect()
+        self.active().map(|revocation| revocation.name.to_string()).collect()
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Returns a digest that is equal on all peers that have the same entries, however the entries reached them.
+    pub fn root_hash(&self) -> String {
+        let shared = self.0.iter().map(|(id, entry)| (id, &entry.name, entry.is_undone));
+        hex256(&serde_json::to_vec(&shared.collect_vec()).expect("texts and flags serialize"))
+    }
+
     fn active(&self) -> impl Iterator<Item = &Revocation> {
         self.0.values().filter(|revocation| !revocation.is_undone)
     }
+
+    fn insert(&mut self, id: Label, revocation: Revocation) {
+        let arrival = self.0.values().map(|known| known.arrival + 1).max().unwrap_or(0);
+        self.0.insert(id, Revocation { arrival, ..revocation });
+    }
+
+    fn lift(&mut self, id: &Label, via: Provenance) {
+        if !self.taints(&via)
+            && let Some(revocation) = self.0.get_mut(id).filter(|revocation| !revocation.is_undone)
+        {
+            revocation.is_undone = true;
+            revocation.undone_via = via;
+        }
+    }
+
+    /// Puts back into force the revocations that were lifted through a revoked peer.
+    fn reinstate(&mut self) {
+        loop {
+            let void = self
+                .0
+                .iter()
+                .filter(|(_, entry)| entry.is_undone && self.taints(&entry.undone_via));
+            let void: BTreeSet<Label> = void.map(|(id, _)| id.clone()).collect();
+            if void.is_empty() {
+                return;
+            }
+            for (_, revocation) in self.0.iter_mut().filter(|(id, _)| void.contains(*id)) {
+                revocation.is_undone = false;
+                revocation.undone_via = Provenance::default();
+            }
+        }
+    }
+
+    /// Shrinks an overfull list at the expense of whoever filled it. An entry's weight is the number of evictable entries that
+    /// each of its introducers has introduced, summed. A flood thus outweighs the entries of an honest peer, even if that peer
+    /// relayed the flood.
+    fn evict(&mut self) {
+        let recent = self.0.iter().sorted_by_key(|(_, entry)| entry.arrival).skip(PERMANENT_MAX);
+        // Counters are shared, so that weighing an entry needs no look-up.
+        let mut counts: BTreeMap<&Introducer, Rc<Cell<usize>>> = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for (id, entry) in recent.filter(|(_, entry)| !entry.via.is_local()) {
+            let introducers = entry.via.introducers().iter().sorted().dedup();
+            let counters = introducers.map(|key| Rc::clone(counts.entry(key).or_default())).collect_vec();
+            counters.iter().for_each(|count| count.set(count.get() + 1));
+            candidates.push((id.clone(), entry.is_undone, counters));
+        }
+        while self.0.len() > REVOCATIONS_MAX {
+            let weights = candidates
+                .iter()
+                .map(|(_, is_undone, counters)| (counters.iter().map(|count| count.get()).sum::<usize>(), *is_undone));
+            // Of equal weights, this selects the last, which is the newest entry.
+            let Some(heaviest) = weights.position_max() else { return };
+            let (id, _, counters) = candidates.remove(heaviest);
+            counters.iter().for_each(|count| count.set(count.get() - 1));
+            self.0.remove(&id);
+        }
+    }
+}
+
+fn derived_id(text: &str) -> Label {
+    Label::parse(&hex256(text.as_bytes())[..32]).expect("hexadecimal digits are a label")
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn label(text: &str) -> Label {
+        Label::parse(text).expect("a label")
+    }
+
+    fn key(name: &str) -> Provenance {
+        Introducer::Key(label(name)).into()
+    }
 
     fn revoked(id: &str) -> RevocationList {
         let mut list = RevocationList::default();
-        list.revoke(id.into(), "bj-1", [NodeId("n1".into())].into());
+        list.revoke(id, label("bj-1"), &[NodeId("n1".into())], &Provenance::default());
         list
     }
 
     fn merged(one: &RevocationList, other: &RevocationList) -> RevocationList {
         let mut left = one.clone();
         let mut right = other.clone();
-        left.merge(other.clone());
-        right.merge(one.clone());
-        assert_eq!(left, right, "the order of a merge does not matter");
+        left.merge(other.clone(), &key("right"));
+        right.merge(one.clone(), &key("left"));
+        assert_eq!(left.root_hash(), right.root_hash(), "the order of a merge does not matter");
         left
     }
 
     #[test]
     fn undo_keeps_unseen_revocations() {
         let mut undone = revoked("a");
-        undone.undo("bj-1");
+        undone.undo(&label("bj-1"), &Provenance::default());
         assert!(merged(&undone, &revoked("a")).names().is_empty());
         let concurrent = merged(&undone, &revoked("b"));
         assert!(concurrent.has_name("bj-1") && concurrent.has_node(&NodeId("n1".into())));
         assert!(!concurrent.has_name("bj-2"));
+    }
+
+    #[test]
+    fn readmitted_peer_is_not_revoked_by_a_peer_that_joins_through_it() {
+        let mut undone = revoked("a");
+        undone.undo(&label("bj-1"), &Provenance::default());
+        let mut joined = RevocationList::default();
+        joined.merge(undone, &key("bj-1"));
+        assert!(!joined.has_name("bj-1"));
+    }
+
+    #[test]
+    fn flood_in_the_name_of_honest_peers_does_not_displace_their_revocation() {
+        let flood = |prefix: &str, count: usize, via: &[&str]| {
+            let entry = json!({ "is_undone": false, "name": "x", "nodes": [], "via": via });
+            let list: BTreeMap<_, _> = (0..count).map(|number| (format!("{prefix}{number}"), &entry)).collect();
+            serde_json::from_value::<RevocationList>(json!(list)).expect("a list")
+        };
+        let mut list = RevocationList::default();
+        list.merge(flood("first", PERMANENT_MAX, &["a", "b"]), &key("stolen"));
+        list.merge(flood("second", PERMANENT_MAX, &[]), &key("stolen"));
+        let mut honest = RevocationList::default();
+        honest.revoke("id", label("bj-1"), &[], &key("a"));
+        list.merge(honest, &key("b"));
+        list.merge(flood("third", 400, &["a", "b"]), &key("stolen"));
+        assert!(list.has_name("bj-1"));
+        assert_eq!(list.0.len(), REVOCATIONS_MAX);
+    }
+
+    #[test]
+    fn full_list_of_the_largest_entries_fits_in_a_message() {
+        let long = |prefix: &str, count| (0..count).map(|number| format!("{prefix}{number:064}")).collect_vec();
+        let via = long("node:", 16);
+        let entry = json!({
+            "is_undone": false, "name": "n".repeat(64), "nodes": long("", NODES_MAX), "arrival": u64::MAX, "via": via, "undone_via": via
+        });
+        let list: BTreeMap<_, _> = long("", REVOCATIONS_MAX).into_iter().map(|id| (id, &entry)).collect();
+        let list: RevocationList = serde_json::from_value(json!(list)).expect("a list");
+        assert_eq!(list.0.len(), REVOCATIONS_MAX);
+        assert!(json!(list).to_string().len() < 1_000_000);
     }
 }

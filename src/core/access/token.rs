@@ -2,7 +2,7 @@
 //!
 //! Stored and exchanged by `actors::access`. Only a token's digest is stored, and the digest does not reveal the token's 256
 //! random bits. A removed token's record stays as a tombstone, so that another peer's copy of the table cannot bring the token
-//! back.
+//! back. A token is dropped when one of the keys that introduced it is revoked (docs/decisions/access.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,29 +10,31 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::job_pattern::JobPattern;
+use crate::core::access::provenance::Provenance;
+use crate::core::access::revocation::RevocationList;
 use crate::core::access::role::Role;
+use crate::core::access::valid_entries;
+use crate::core::label::Label;
 use crate::core::stable_hash::hex256;
 
 /// Prefix of every token, so that people and secret scanners can recognize one.
 pub const TOKEN_PREFIX: &str = "peer_";
-/// Maximum number of tokens, including removed ones. Peers exchange the whole table in one message of at most 1 MiB, and an entry
-/// takes 300 to 600 bytes.
+/// Maximum number of tokens, including removed ones, up to which a command can add one.
 pub const TOKENS_MAX: usize = 1000;
-/// Records from other peers are accepted only up to this table size. The table then always fits in one message, so a hostile
-/// member cannot stop removals from propagating.
+/// Peers exchange the whole table in one message of at most 1 MiB. The table never exceeds this size, so a hostile member cannot
+/// stop removals from propagating.
 const TABLE_BYTES_MAX: usize = 700 << 10;
-const REMOVED_BYTES_MAX: usize = 500;
+/// Enough for `token NAME@PEER` with the longest names.
+const NOTE_BYTES_MAX: usize = 140;
 /// Seconds for which an expired token stays listed and its name stays reserved. This far exceeds any clock skew, so every peer
 /// considers the token expired before any peer drops its record.
 const ENDED_KEPT_MAX: u64 = 24 * 3600;
 
 /// The metadata of one token. The secret itself is not stored.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// When two records of the same token are merged, the greater one by the derived ordering wins. This must therefore stay the
-    /// first field, so that a removal wins.
     is_removed: bool,
-    name: String,
+    name: Label,
     pub role: Role,
     #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
     pub jobs: JobPattern,
@@ -40,16 +42,49 @@ pub struct TokenRecord {
     /// expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
-    /// The user who created or removed the token.
-    pub author: String,
+    /// The user who created or removed the token, as claimed by the peer that did so.
+    pub author: TokenNote,
     /// When the token was created or removed, as RFC 3339 text.
-    pub at: String,
+    pub at: TokenNote,
+    #[serde(default, skip_serializing_if = "Provenance::is_local")]
+    pub via: Provenance,
 }
 
 impl TokenRecord {
-    /// Returns the record's size in a message, including its digest.
+    pub fn name(&self) -> &str {
+        self.name.as_str()
+    }
+
+    /// Returns the most space that the record and its digest can take in a message, even after the token is removed.
     fn bytes(&self) -> usize {
-        serde_json::to_vec(self).map_or(0, |json| json.len()) + 70
+        const SYNTAX_AND_DIGEST_BYTES: usize = 200;
+        let variable = serde_json::to_vec(&(&self.name, &self.jobs, &self.via)).map_or(0, |json| json.len());
+        SYNTAX_AND_DIGEST_BYTES + 2 * NOTE_BYTES_MAX + variable
+    }
+
+    fn mark_removed(&mut self, author: TokenNote, at: TokenNote) {
+        self.is_removed = true;
+        self.jobs = JobPattern::default();
+        self.author = author;
+        self.at = at;
+    }
+}
+
+/// A short text that is only displayed. It has no characters that JSON would escape or that act on a terminal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String")]
+pub struct TokenNote(String);
+
+impl TokenNote {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for TokenNote {
+    fn from(text: String) -> Self {
+        let text = &text[..text.floor_char_boundary(NOTE_BYTES_MAX)];
+        Self(text.replace(|c: char| c.is_control() || c == '"' || c == '\\', "?"))
     }
 }
 
@@ -59,6 +94,8 @@ pub struct NewToken {
     pub jobs: JobPattern,
     /// See [`TokenRecord::expires_at`].
     pub expires_at: Option<u64>,
+    /// The provenance of the caller who creates the token.
+    pub via: Provenance,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,44 +125,46 @@ pub enum TokenRefusal {
 /// Token records, keyed by the hex SHA-256 of the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct TokenTable(BTreeMap<String, TokenRecord>);
+pub struct TokenTable(#[serde(deserialize_with = "valid_entries::deserialize")] BTreeMap<Label, TokenRecord>);
 
 impl TokenTable {
     /// Looks up a presented token.
     ///
     /// # Errors
-    /// The token is unknown, or has expired at `now` (seconds since 1970).
-    pub fn find(&self, token: &str, now: u64) -> Result<(&str, &TokenRecord), TokenRefusal> {
-        let record = self.0.get(&hex256(token.as_bytes())).filter(|record| !record.is_removed);
+    /// The token is unknown, was introduced by a revoked peer, or has expired at `now` (seconds since 1970).
+    pub fn find(&self, token: &str, revoked: &RevocationList, now: u64) -> Result<&TokenRecord, TokenRefusal> {
+        let record = self.0.get(&digest_of(token));
+        let record = record.filter(|record| !record.is_removed && !revoked.taints(&record.via));
         let record = record.ok_or(TokenRefusal::Unknown)?;
-        let name = record.name.as_str();
         if record.expires_at.is_some_and(|end| now >= end) {
-            return Err(TokenRefusal::Expired { name: name.to_owned() });
+            let name = record.name.to_string();
+            return Err(TokenRefusal::Expired { name });
         }
-        Ok((name, record))
+        Ok(record)
     }
 
     /// Adds a token under an unused name.
     ///
     /// # Errors
     /// [`TokenError::Exists`] or [`TokenError::Full`].
-    pub fn add(&mut self, name: &str, token: &str, new: NewToken, author: &str, at: &str) -> Result<(), TokenError> {
-        if self.active().any(|(known, _)| known == name) {
+    pub fn add(&mut self, name: &Label, token: &str, new: NewToken, author: &str, at: &str) -> Result<(), TokenError> {
+        if self.active().any(|(known, _)| known == name.as_str()) {
             return Err(TokenError::Exists);
-        }
-        if self.0.len() >= TOKENS_MAX {
-            return Err(TokenError::Full);
         }
         let record = TokenRecord {
             is_removed: false,
-            name: name.to_owned(),
+            name: name.clone(),
             role: new.role,
             jobs: new.jobs,
             expires_at: new.expires_at,
-            author: author.to_owned(),
-            at: at.to_owned(),
+            author: author.to_owned().into(),
+            at: at.to_owned().into(),
+            via: new.via,
         };
-        self.0.insert(hex256(token.as_bytes()), record);
+        if self.0.len() >= TOKENS_MAX || record.bytes() > self.room() {
+            return Err(TokenError::Full);
+        }
+        self.0.insert(digest_of(token), record);
         Ok(())
     }
 
@@ -133,13 +172,31 @@ impl TokenTable {
     ///
     /// # Errors
     /// [`TokenError::Absent`].
-    pub fn remove(&mut self, name: &str, author: &str, at: &str) -> Result<(), TokenError> {
+    pub fn remove(&mut self, name: &Label, author: &str, at: &str) -> Result<(), TokenError> {
         let mut outcome = Err(TokenError::Absent);
-        for record in self.0.values_mut().filter(|record| record.name == name && !record.is_removed) {
-            (record.is_removed, record.jobs) = (true, JobPattern::default());
-            (record.author, record.at, outcome) = (author.to_owned(), at.to_owned(), Ok(()));
+        for record in self
+            .0
+            .values_mut()
+            .filter(|record| record.name == *name && !record.is_removed)
+        {
+            record.mark_removed(author.to_owned().into(), at.to_owned().into());
+            // The tombstone must outlast a revocation of the peer that introduced the token.
+            record.via = Provenance::default();
+            outcome = Ok(());
         }
         outcome
+    }
+
+    /// Drops the records that revoked peers introduced, and returns the tokens among them that were not removed yet.
+    ///
+    /// No tombstone is left. It would take up the room that a hostile member has filled, and a token that the revoked peer only
+    /// relayed can be received again from another peer.
+    pub fn drop_revoked(&mut self, revoked: &RevocationList) -> Vec<TokenRecord> {
+        let dropped = self.0.extract_if(.., |_, record| revoked.taints(&record.via));
+        dropped
+            .map(|(_, record)| record)
+            .filter(|record| !record.is_removed)
+            .collect()
     }
 
     /// Drops the records of tokens that expired long before `now`, whether removed or not. Returns whether any were dropped.
@@ -150,61 +207,78 @@ impl TokenTable {
         self.0.len() < before
     }
 
-    /// Merges another peer's table into this one, and returns whether anything changed. Merges are commutative and idempotent.
-    pub fn merge(&mut self, mut theirs: Self, now: u64) -> bool {
-        let mut is_changed = self.prune_expired(now);
+    /// Merges a table that `sender` has supplied, and returns the tokens that are new to this peer.
+    pub fn merge(&mut self, mut theirs: Self, sender: &Provenance, revoked: &RevocationList, now: u64) -> Vec<TokenRecord> {
+        self.prune_expired(now);
         theirs.prune_expired(now);
-        let mut room = TABLE_BYTES_MAX.saturating_sub(self.0.values().map(TokenRecord::bytes).sum());
-        for (digest, mut record) in theirs.0 {
-            let is_newer = match self.0.get(&digest) {
+        let mut room = self.room();
+        let mut arrived = Vec::new();
+        for (digest, record) in theirs.0 {
+            if let Some(mine) = self.0.get_mut(&digest) {
                 // For a token that is already known, accept only a removal. Keep the local name and expiry, so that the other
                 // peer cannot hide the token under another name or have its tombstone dropped early.
-                Some(mine) => {
-                    (record.name, record.expires_at) = (mine.name.clone(), mine.expires_at);
-                    record.is_removed && *mine < record && record.bytes() <= mine.bytes().max(REMOVED_BYTES_MAX)
+                if record.is_removed && (!mine.is_removed || (&mine.author, &mine.at) < (&record.author, &record.at)) {
+                    mine.mark_removed(record.author, record.at);
                 }
-                None => {
-                    let fits = self.0.len() < 2 * TOKENS_MAX && digest.len() == 64 && record.bytes() <= room;
-                    room -= if fits { record.bytes() } else { 0 };
-                    fits
+            } else if let Some(via) = record.via.followed_by(sender).filter(|via| !revoked.taints(via)) {
+                let record = TokenRecord { via, ..record };
+                let Some(left) = room.checked_sub(record.bytes()) else {
+                    continue;
+                };
+                room = left;
+                if !record.is_removed {
+                    arrived.push(record.clone());
                 }
-            };
-            if is_newer {
                 self.0.insert(digest, record);
-                is_changed = true;
             }
         }
-        is_changed
+        arrived
     }
 
-    /// Restores a snapshot's tokens, skipping those whose names are already known here. Returns the names of the restored tokens,
-    /// excluding tokens that are marked as removed.
+    /// Merges a snapshot's tokens, skipping those whose names are already known here. Returns the names of the restored tokens.
     ///
     /// # Errors
     ///
     /// [`TokenError::Full`].
-    pub fn restore(&mut self, saved: &Self) -> Result<BTreeSet<String>, TokenError> {
+    pub fn restore(
+        &mut self,
+        saved: &Self,
+        caller: &Provenance,
+        revoked: &RevocationList,
+        now: u64,
+    ) -> Result<BTreeSet<String>, TokenError> {
         let mut lost = saved.clone();
         lost.0
             .retain(|digest, saved| !self.0.contains_key(digest) && self.0.values().all(|known| known.name != saved.name));
         if self.0.len() + lost.0.len() > TOKENS_MAX {
             return Err(TokenError::Full);
         }
-        let names = lost.active().map(|(name, _)| name.to_owned()).collect();
-        self.0.extend(lost.0);
-        Ok(names)
+        let restored = self.merge(lost, caller, revoked, now);
+        Ok(restored.iter().map(|record| record.name.to_string()).collect())
     }
 
     /// The tokens that were not removed, by name.
     pub fn active(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
         let living = self.0.values().filter(|record| !record.is_removed);
-        living.map(|record| (record.name.as_str(), record)).sorted()
+        living.map(|record| (record.name(), record)).sorted_by_key(|(name, _)| *name)
     }
 
-    /// Returns a digest of the table. Equal tables have equal digests.
+    /// Returns a digest that is equal on all peers that have the same records, however the records reached them.
     pub fn root_hash(&self) -> String {
-        hex256(&serde_json::to_vec(self).expect("a table with text keys serializes"))
+        let shared = self
+            .0
+            .iter()
+            .map(|(digest, record)| (digest, record.is_removed, &record.author, &record.at));
+        hex256(&serde_json::to_vec(&shared.collect_vec()).expect("texts and flags serialize"))
     }
+
+    fn room(&self) -> usize {
+        TABLE_BYTES_MAX.saturating_sub(self.0.values().map(TokenRecord::bytes).sum())
+    }
+}
+
+fn digest_of(token: &str) -> Label {
+    Label::parse(&hex256(token.as_bytes())).expect("64 hexadecimal digits are a label")
 }
 
 #[cfg(test)]
@@ -212,57 +286,99 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::core::access::provenance::Introducer;
 
     fn new(role: Role) -> NewToken {
         NewToken {
             role,
             jobs: JobPattern::default(),
             expires_at: Some(100),
+            via: Provenance::default(),
         }
+    }
+
+    fn label(text: &str) -> Label {
+        Label::parse(text).expect("a label")
+    }
+
+    fn find<'a>(table: &'a TokenTable, token: &str, now: u64) -> Result<&'a TokenRecord, TokenRefusal> {
+        table.find(token, &RevocationList::default(), now)
+    }
+
+    fn key(name: &str) -> Provenance {
+        Introducer::Key(label(name)).into()
+    }
+
+    /// Returns whether the table has changed.
+    fn merge(table: &mut TokenTable, theirs: TokenTable, now: u64) -> bool {
+        let before = table.clone();
+        table.merge(theirs, &key("other"), &RevocationList::default(), now);
+        *table != before
+    }
+
+    #[test]
+    fn token_that_a_revoked_peer_only_relayed_returns_from_its_creator() {
+        let mut creator = TokenTable::default();
+        creator
+            .add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
+            .expect("is new");
+        let mut revoked = RevocationList::default();
+        let mut joined = TokenTable::default();
+        joined.merge(creator.clone(), &key("lost"), &revoked, 0);
+        revoked.revoke("id", label("lost"), &[], &Provenance::default());
+        assert_eq!(joined.drop_revoked(&revoked).len(), 1);
+        joined.merge(creator.clone(), &key("creator"), &revoked, 0);
+        assert!(joined.find("peer_1", &revoked, 0).is_ok());
+        assert_eq!(joined.root_hash(), creator.root_hash());
     }
 
     #[test]
     fn token_is_valid_until_it_expires_or_is_removed() {
         let mut table = TokenTable::default();
-        table.add("ci", "peer_1", new(Role::Operator), "anna", "t").expect("is new");
-        let (name, record) = table.find("peer_1", 99).expect("is valid");
-        assert_eq!((name, record.role), ("ci", Role::Operator));
-        assert_eq!(table.find("peer_2", 99), Err(TokenRefusal::Unknown));
-        assert_eq!(table.find("peer_1", 100), Err(TokenRefusal::Expired { name: "ci".into() }));
-        let again = table.add("ci", "peer_2", new(Role::Viewer), "anna", "t");
+        table
+            .add(&label("ci"), "peer_1", new(Role::Operator), "anna", "t")
+            .expect("is new");
+        let record = find(&table, "peer_1", 99).expect("is valid");
+        assert_eq!((record.name(), record.role), ("ci", Role::Operator));
+        assert_eq!(find(&table, "peer_2", 99), Err(TokenRefusal::Unknown));
+        assert_eq!(find(&table, "peer_1", 100), Err(TokenRefusal::Expired { name: "ci".into() }));
+        let again = table.add(&label("ci"), "peer_2", new(Role::Viewer), "anna", "t");
         assert_eq!(again, Err(TokenError::Exists));
-        table.remove("ci", "anna", "t").expect("was there");
-        assert_eq!(table.find("peer_1", 0), Err(TokenRefusal::Unknown));
-        assert_eq!(table.remove("ci", "anna", "t"), Err(TokenError::Absent));
+        table.remove(&label("ci"), "anna", "t").expect("was there");
+        assert_eq!(find(&table, "peer_1", 0), Err(TokenRefusal::Unknown));
+        assert_eq!(table.remove(&label("ci"), "anna", "t"), Err(TokenError::Absent));
         assert!(!serde_json::to_string(&table).expect("serializes").contains("peer_1"));
     }
 
     #[test]
     fn removal_wins_every_merge() {
         let mut here = TokenTable::default();
-        here.add("ci", "peer_1", new(Role::Admin), "anna", "t").expect("is new");
+        here.add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
+            .expect("is new");
         let mut forged = here.clone();
         forged
             .0
             .values_mut()
-            .for_each(|record| (record.name, record.at, record.expires_at) = ("~".into(), "9999".into(), None));
-        here.merge(forged.clone(), 0);
-        here.remove("ci", "anna", "t").expect("is still listed under its name");
-        here.merge(forged, 0);
-        assert_eq!(here.find("peer_1", 0), Err(TokenRefusal::Unknown));
+            .for_each(|record| (record.name, record.at, record.expires_at) = (label("z"), "9999".to_owned().into(), None));
+        merge(&mut here, forged.clone(), 0);
+        here.remove(&label("ci"), "anna", "t")
+            .expect("is still listed under its name");
+        merge(&mut here, forged, 0);
+        assert_eq!(find(&here, "peer_1", 0), Err(TokenRefusal::Unknown));
     }
 
     #[test]
     fn stale_peer_cannot_resurrect_removed_token() {
         let mut here = TokenTable::default();
-        here.add("ci", "peer_1", new(Role::Admin), "anna", "t").expect("is new");
+        here.add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
+            .expect("is new");
         let away = here.clone();
-        here.remove("ci", "anna", "t").expect("was there");
-        assert!(!here.merge(away, 0));
+        here.remove(&label("ci"), "anna", "t").expect("was there");
+        assert!(!merge(&mut here, away, 0));
         assert_eq!(here.active().count(), 0);
-        here.add("ci", "peer_2", new(Role::Admin), "anna", "t")
+        here.add(&label("ci"), "peer_2", new(Role::Admin), "anna", "t")
             .expect("the name is free");
-        assert!(here.find("peer_2", 0).is_ok());
+        assert!(find(&here, "peer_2", 0).is_ok());
     }
 
     #[test]
@@ -270,15 +386,15 @@ mod tests {
         let mut here = TokenTable::default();
         let mut away = TokenTable::default();
         for (name, token) in [("deploy-1", "peer_1"), ("deploy-2", "peer_2")] {
-            here.add(name, token, new(Role::Viewer), "anna", "t").expect("is new");
+            here.add(&label(name), token, new(Role::Viewer), "anna", "t").expect("is new");
         }
-        away.merge(here.clone(), 0);
-        here.remove("deploy-2", "anna", "t").expect("was there");
+        merge(&mut away, here.clone(), 0);
+        here.remove(&label("deploy-2"), "anna", "t").expect("was there");
         assert!(!here.prune_expired(100 + ENDED_KEPT_MAX - 1));
         assert!(here.prune_expired(100 + ENDED_KEPT_MAX));
         assert_eq!(here, TokenTable::default());
         assert!(
-            !here.merge(away, 100 + ENDED_KEPT_MAX),
+            !merge(&mut here, away, 100 + ENDED_KEPT_MAX),
             "another peer does not bring them back"
         );
     }
@@ -291,9 +407,9 @@ mod tests {
             let text = at.to_string();
             // A step that is refused changes nothing.
             let _ = if *is_removal {
-                table.remove(&name, "a", &text)
+                table.remove(&label(&name), "a", &text)
             } else {
-                table.add(&name, &format!("{name}-{text}"), new(Role::Viewer), "a", &text)
+                table.add(&label(&name), &format!("{name}-{text}"), new(Role::Viewer), "a", &text)
             };
         }
         table
@@ -306,7 +422,7 @@ mod tests {
             let joined = |order: [usize; 4]| {
                 let mut all = TokenTable::default();
                 for at in order {
-                    all.merge(tables[at].clone(), 0);
+                    merge(&mut all, tables[at].clone(), 0);
                 }
                 all.root_hash()
             };

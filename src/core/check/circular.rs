@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::core::access::job_pattern::JobPattern;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
@@ -66,6 +67,13 @@ pub struct Ring {
 }
 
 impl Ring {
+    /// Replaces the names of the jobs that `visible` does not cover.
+    pub(crate) fn hide_jobs(&mut self, visible: &JobPattern) {
+        for job in &mut self.jobs {
+            *job = visible.reveal(job, job).to_owned();
+        }
+    }
+
     fn describe(&self, job: &str) -> String {
         let Self { table, jobs, .. } = self;
         let others = jobs.join(", then job ");

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::core::access::job_pattern::JobPattern;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
@@ -153,12 +154,12 @@ fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
 
-/// Returns the findings about other jobs that write to this job's target tables.
-pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable]) -> Vec<Finding> {
+/// Returns the findings about other jobs that write to this job's target tables. Only the jobs in `visible` are named.
+pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable], visible: &JobPattern) -> Vec<Finding> {
     let (clashes, doubts) = collisions(own, writers);
     let mut findings = Vec::new();
-    findings.extend(collision_finding(Severity::Fail, &clashes));
-    findings.extend(collision_finding(Severity::Warn, &doubts));
+    findings.extend(collision_finding(Severity::Fail, &clashes, visible));
+    findings.extend(collision_finding(Severity::Warn, &doubts, visible));
     if findings.is_empty() {
         let found = if writers.is_empty() {
             "no other job writes to the same tables"
@@ -218,7 +219,7 @@ fn collisions<'a>(
                 &table.rows,
                 table.key.as_deref(),
                 &writer.rows,
-            ) && reported.insert(describe_writer(writer))
+            ) && reported.insert(describe_writer(writer, &JobPattern::default()))
             {
                 found.push(*writer);
             }
@@ -227,9 +228,13 @@ fn collisions<'a>(
     (certain, doubtful)
 }
 
-fn collision_finding(severity: Severity, clashes: &[&OverlappingTable]) -> Option<Finding> {
+fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible: &JobPattern) -> Option<Finding> {
     let first = clashes.first()?;
-    let mut found: Vec<String> = clashes.iter().take(SHOWN_MAX).map(|writer| describe_writer(writer)).collect();
+    let mut found: Vec<String> = clashes
+        .iter()
+        .take(SHOWN_MAX)
+        .map(|writer| describe_writer(writer, visible))
+        .collect();
     if clashes.len() > SHOWN_MAX {
         found.push(format!("{} more", clashes.len() - SHOWN_MAX));
     }
@@ -243,13 +248,14 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable]) -> Optio
             "rename the tables with `to`, or restrict the key range with `where` in both jobs. If you know that the keys never \
              overlap, set merge = true in both jobs' [[tables]] entries instead. If the other job is no longer needed, run `peer \
              purge {}`",
-            first.job
+            visible.reveal(&first.job, &first.job)
         ),
     ))
 }
 
-fn describe_writer(writer: &OverlappingTable) -> String {
-    let OverlappingTable { job, source, target, .. } = writer;
+fn describe_writer(writer: &OverlappingTable, visible: &JobPattern) -> String {
+    let [job, source] = [&writer.job, &writer.source].map(|text| visible.reveal(&writer.job, text));
+    let target = &writer.target;
     match writer.certainty {
         Certainty::Writes => format!("job {job} writes to {target} from {source}"),
         Certainty::May => format!("job {job} may write to {target} from its tables {source}"),
@@ -301,7 +307,7 @@ pub(crate) mod tests {
     fn overlap_finding(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
         let mut own = JobTableInfo::named(&job("new", own, vec![]));
         own[0].key = Some(vec!["id".into()]);
-        let found = findings(&own, &overlaps_with_job(other, &own));
+        let found = findings(&own, &overlaps_with_job(other, &own), &JobPattern::default());
         assert_eq!(found.len(), 1, "{found:?}");
         (found[0].severity, found[0].found.to_string())
     }
@@ -320,7 +326,7 @@ pub(crate) mod tests {
             job: (number % 50_000).to_string(),
             ..writer.clone()
         };
-        let found = findings(&own, &(0..60_000).map(named).collect::<Vec<_>>());
+        let found = findings(&own, &(0..60_000).map(named).collect::<Vec<_>>(), &JobPattern::default());
         assert!(found[0].found.ends_with(", 49992 more"), "{found:?}");
     }
 
@@ -394,7 +400,7 @@ pub(crate) mod tests {
             ..writers[0].clone()
         };
         writers.extend([known.clone(), known]);
-        let found = findings(&own, &writers);
+        let found = findings(&own, &writers, &JobPattern::default());
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(found[0].found, "job old writes to shop.orders from shop.orders");
     }

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::access::job_pattern::JobPattern;
 use crate::core::check::circular::{Ring, Upstream};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
@@ -70,6 +71,9 @@ pub struct CheckRequest {
     /// The job's tables; only with `CheckPart::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<JobTableInfo>,
+    /// The jobs that the findings may name.
+    #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
+    pub visible: JobPattern,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +116,7 @@ impl CheckRequest {
             guarded: Vec::new(),
             replica: None,
             own: Vec::new(),
+            visible: JobPattern::default(),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::core::job::spec::Constraint;
 use crate::core::member::Attributes;
 use crate::core::placement::attribute_name;
 use crate::core::placement::version_constraint::{Dialect, VersionRule};
-use crate::core::scope::name_regex::PATTERN_BYTES_MAX;
+use crate::core::scope::pattern_cost;
 
 /// Maximum size of a compiled regex, in bytes. It bounds memory, and excludes only unrealistic patterns (a guess).
 const REGEX_BYTES_MAX: usize = 256 << 10;
@@ -370,11 +370,7 @@ thread_local! {
 
 /// Returns the compiled pattern, from the cache if possible. The result depends only on the text.
 fn pattern_of(pattern: &str) -> Result<Regex, regex::Error> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(regex::Error::Syntax(format!(
-            "the pattern is longer than {PATTERN_BYTES_MAX} bytes"
-        )));
-    }
+    pattern_cost::check(pattern).map_err(regex::Error::Syntax)?;
     PATTERN_CACHE.with_borrow_mut(|remembered| {
         if let Some((_, compiled)) = remembered.iter().find(|(text, _)| text == pattern) {
             return compiled.clone();

@@ -6,6 +6,7 @@ pub mod job_scope;
 pub(crate) mod matcher;
 pub(crate) mod name_regex;
 pub(crate) mod online_tool;
+pub(crate) mod pattern_cost;
 pub(crate) mod projection;
 pub(crate) mod protected_schemas;
 pub mod selection;

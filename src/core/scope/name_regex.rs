@@ -8,16 +8,14 @@ use std::sync::{Arc, OnceLock};
 
 use regex::{Regex, RegexBuilder};
 
+use crate::core::scope::pattern_cost;
+
 /// The maximum size of a compiled regular expression, in bytes. Together with `NAME_PATTERNS_MAX`, it limits a job to about
 /// 100 MB and a few seconds of compilation. The value is a guess that still allows realistic patterns: names have at most 64
 /// characters, so a large repetition such as `\w{1,64}` can be written as `\w+`.
 const COMPILED_BYTES_MAX: usize = 512 << 10;
 /// Maximum size of an expression's search cache, in bytes. Names are short, so a small cache has no measurable cost.
 const SEARCH_BYTES_MAX: usize = 128 << 10;
-
-/// The maximum length of a pattern's text, in bytes. This limit is needed because `COMPILED_BYTES_MAX` is checked only after
-/// parsing, and parsing takes up to 7 KB for each character class such as `\w`.
-pub(crate) const PATTERN_BYTES_MAX: usize = 4096;
 
 /// A regular expression that must match a whole name.
 #[derive(Clone)]
@@ -51,9 +49,7 @@ impl NameRegex {
 }
 
 fn compile(text: &str) -> Result<Regex, String> {
-    if text.len() > PATTERN_BYTES_MAX {
-        return Err(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes"));
-    }
+    pattern_cost::check(text)?;
     let build = |text: &str| {
         RegexBuilder::new(text)
             .size_limit(COMPILED_BYTES_MAX)

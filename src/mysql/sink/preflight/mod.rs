@@ -69,7 +69,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
         } else {
             BTreeSet::new()
         };
-        let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, &question.writers).await?;
+        let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, question).await?;
         report.findings.extend(on_tables);
         let rings = rings_with(
             spec,
@@ -78,9 +78,9 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
             session.server_uuid(),
             &question.guarded,
         );
-        report
-            .findings
-            .push(circular::finding(spec, &[rings, question.rings.clone()].concat()));
+        let mut rings = [rings, question.rings.clone()].concat();
+        rings.iter_mut().for_each(|ring| ring.hide_jobs(&question.visible));
+        report.findings.push(circular::finding(spec, &rings));
         report.findings.extend(deep_cascade(&mut session, endpoint, source).await?);
         report.findings.extend(left_out(source));
         report

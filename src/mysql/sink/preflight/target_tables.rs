@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
-use crate::core::check::report::{SourceFacts, TableFacts};
+use crate::core::check::report::{CheckRequest, SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
@@ -27,7 +27,7 @@ use crate::mysql::suggested_sql::rename_to_backup;
 const COUNTED_ROWS_MAX: u64 = 1_000_000;
 
 /// Checks the tables that the job would write to. `begun` lists the tables in which the job already has rows, as lower-case
-/// `SOURCE TARGET`. `of_cluster` describes the other jobs in the job table.
+/// `SOURCE TARGET`.
 pub(super) async fn check(
     session: &mut Session,
     spec: &JobSpec,
@@ -35,7 +35,7 @@ pub(super) async fn check(
     source: &SourceFacts,
     grants: &Grants,
     begun: &BTreeSet<String>,
-    of_cluster: &[OverlappingTable],
+    question: &CheckRequest,
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let mut present = Vec::new();
@@ -62,11 +62,11 @@ pub(super) async fn check(
         let finding = check_table(session, table, readable.remove(name), existing).await?;
         findings.push(if is_begun { for_existing_table(finding) } else { finding });
     }
-    writers.extend_from_slice(of_cluster);
+    writers.extend_from_slice(&question.writers);
     findings.extend(check_triggers(session, &present, sink.drop_triggers).await?);
     findings.extend(check_trigger_privilege(source, grants));
     findings.extend(check_children(session, &present, grants).await?);
-    findings.extend(overlap::findings(&own, &writers));
+    findings.extend(overlap::findings(&own, &writers, &question.visible));
     findings.extend(check_key_rule(session, source).await?);
     Ok(findings)
 }
