@@ -459,7 +459,7 @@ fn is_local_name(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::access::job_pattern::JobPattern;
+    use crate::core::job_pattern::JobPattern;
 
     const FETCH_SITE: header::HeaderName = header::HeaderName::from_static("sec-fetch-site");
 

@@ -170,7 +170,7 @@ pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::access::job_pattern::JobPattern;
+    use crate::core::job_pattern::JobPattern;
 
     fn refusal(access: Access<'_>, caller: &Caller) -> String {
         access.check(caller).expect_err("is refused").to_string()

@@ -11,10 +11,10 @@ use url::{Position, Url};
 
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::alert::delivery::AlertFilter;
 use crate::core::alert::notification::{NOTIFICATION_FIELDS, fill_template};
 use crate::core::alert::rule::AlertRule;
+use crate::core::job_pattern::JobPattern;
 use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::size::{TIME_FORM, parse_time_ms};
 

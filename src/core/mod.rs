@@ -20,6 +20,7 @@ pub(crate) mod glob;
 pub mod health;
 pub mod ids;
 pub mod job;
+pub mod job_pattern;
 pub mod json;
 pub(crate) mod kafka;
 pub mod label;

@@ -70,16 +70,15 @@ fn tokens_and_audit_are_cluster_wide_and_remote_access_uses_tls() {
 
     // The audit of one peer has what the other was asked.
     let audit = near.json(&["cluster", "audit"]).unwrap();
-    let entries: Vec<String> = audit["entries"]
-        .as_array()
-        .unwrap()
+    let all = audit["entries"].as_array().unwrap();
+    let commands: Vec<_> = all.iter().filter(|entry| entry["is_of_peer"] != true).collect();
+    let entries: Vec<String> = commands
         .iter()
-        .filter(|entry| entry["is_of_peer"] != true)
         .map(|entry| format!("{} {} {}", entry["peer"], entry["who"], entry["command"]).replace('"', ""))
         .collect();
     assert_eq!(entries[1..], ["bj-1 token ci drain", "sh-1 token ci pause"], "{audit}");
     assert!(entries[0].starts_with("sh-1 ") && entries[0].ends_with(" token"), "{audit}");
-    assert_eq!(audit["entries"][0]["reason"], "the build");
+    assert_eq!(commands[0]["reason"], "the build");
 
     let removed = near.cli(&["token", "remove", "ci"]);
     assert!(removed.status.success(), "{}", text(&removed));

@@ -15,11 +15,11 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::job_pattern::JobPattern;
 use crate::core::label::Label;
 use crate::core::size::{format_time, parse_time};
 

@@ -22,7 +22,6 @@ use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, 
 use crate::commands::text::wrapped;
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::audit::AuditEntry;
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::settings::AlertPolicy;
@@ -32,6 +31,7 @@ use crate::core::health::summary::JobSummary;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::ErrorReport;
+use crate::core::job_pattern::JobPattern;
 use crate::core::member::{find, with_names};
 use crate::core::redactable::Redactable;
 use crate::core::stream::retention::BinlogReport;

@@ -3,10 +3,10 @@
 //! The listeners build it from a connection's kernel credentials or from a token. The command layer checks it before each
 //! command.
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::provenance::Provenance;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
+use crate::core::job_pattern::JobPattern;
 
 /// The user or program that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Map, Value, json};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::provenance::{Introducer, Provenance};
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenTable};
+use crate::core::job_pattern::JobPattern;
 use crate::core::label::Label;
 use crate::core::stable_hash::hex256;
 

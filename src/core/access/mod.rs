@@ -4,7 +4,6 @@ pub mod audit;
 pub mod caller;
 #[cfg(test)]
 mod hostile_member_tests;
-pub mod job_pattern;
 pub mod provenance;
 pub(crate) mod revocation;
 pub mod role;

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::provenance::Provenance;
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::role::Role;
 use crate::core::access::valid_entries;
+use crate::core::job_pattern::JobPattern;
 use crate::core::label::Label;
 use crate::core::stable_hash::hex256;
 

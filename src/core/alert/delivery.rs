@@ -5,11 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::job::register::Register;
+use crate::core::job_pattern::JobPattern;
 use crate::core::stable_hash::hash64;
 
 /// How long delivery of a test alert is still attempted after the alert was opened or resolved. This allows for a few retries.

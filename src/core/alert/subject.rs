@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::ids::JobName;
+use crate::core::job_pattern::JobPattern;
 
 /// A subject is written as `*`, `orders`, `peer:bj-1`, `token:ci` or `profile:batch`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]

@@ -11,7 +11,6 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
@@ -19,6 +18,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
+use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{Overlap, RowSubset};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;

@@ -9,10 +9,10 @@ use std::collections::HashSet;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{RowSubset, may_collide};
 use crate::core::scope::matcher::{Matcher, may_map_to};
 use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};

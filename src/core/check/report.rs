@@ -6,13 +6,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::job_pattern::JobPattern;
 use crate::core::check::circular::{Ring, Upstream};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job_pattern::JobPattern;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
