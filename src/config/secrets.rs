@@ -103,8 +103,7 @@ impl SecretError {
             }
             Self::Missing { name, endpoint, .. } => {
                 format!(
-                    "if this peer should not run the task, add a constraint that keeps the task in the database's site. Otherwise, \
-                     copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
+                    "if this peer should run the task, copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
                      source, or `peer secret set {name} --for {endpoint} --use write` for a target"
                 )
             }

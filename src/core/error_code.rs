@@ -98,6 +98,7 @@ error_codes! {
     KeyFileExists = 1215,
     KeyGenerationFailed = 1216,
     AdvertisedAddressUnreachable = 1217,
+    TaskPeersUnreachable = 1218,
 
     // MySQL
     DatabaseUnreachable = 1301,

@@ -36,6 +36,7 @@ export const since = (job, now) =>
 
 /** Returns `why`, `advice`, and as `evidence` the peer's own words for an error that was translated. Each may be missing. */
 export function explain(job, page) {
+  if (job.detail?.sink.reason_code === 'PEER1218') return { why: job.detail.reason, advice: say('do.PEER1218') };
   const error = errorOf(job);
   if (error && job.situation !== 'unplaced') {
     const why = say(`why.${error.code}`);

@@ -22,9 +22,14 @@ impl<'a> Problem<'a> {
         let retried = view.retries.first().map(|retry| &retry.error);
         let problem = match (view.health.situation, &view.failure) {
             (JobSituation::Paused | JobSituation::Stopped | JobSituation::Done, _) => return None,
+            _ if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) => Self::of_reason(
+                view,
+                "run `peer members` in both sites, and restore the link or the peers; the job then continues automatically".to_owned(),
+            ),
             (JobSituation::Unplaced, _) => Self::of_reason(
                 view,
-                "make a peer eligible, or start one that is; the job then starts automatically".to_owned(),
+                "remove the reason for one of these peers, such as a missing secret, or start another peer; the job then starts \
+                 automatically".to_owned(),
             ),
             (JobSituation::Held, _) => Self::of_reason(
                 view,

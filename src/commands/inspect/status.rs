@@ -286,6 +286,11 @@ impl StatusView {
             let claim = seen.claim;
             let owner = claim.map(|claim| &claim.owner);
             let source = claim.and_then(|claim| claim.source.as_ref());
+            let is_waiting = matches!(seen.effective, EffectiveState::Run(_)) && !view.health.caught_up;
+            if is_waiting && (placed.source.is_cut_off() || placed.sink.is_cut_off()) {
+                view.reason = unplaced_reason(seen).map(Redactable::from);
+                view.sink.reason_code = Some(ErrorCode::TaskPeersUnreachable);
+            }
             view.placement = placement_rows(&placed);
             view.placement_summary = placement_summary(&placed, seen.roster, owner, source);
         }

@@ -2,9 +2,12 @@
 
 pub mod audit;
 pub mod caller;
-pub mod job_pattern;
+#[cfg(test)]
+mod hostile_member_tests;
+pub mod provenance;
 pub(crate) mod revocation;
 pub mod role;
 pub(crate) mod row_ownership;
 pub mod secret_policy;
 pub mod token;
+mod valid_entries;

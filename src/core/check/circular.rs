@@ -18,6 +18,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
+use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{Overlap, RowSubset};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
@@ -66,6 +67,13 @@ pub struct Ring {
 }
 
 impl Ring {
+    /// Replaces the names of the jobs that `visible` does not cover.
+    pub(crate) fn hide_jobs(&mut self, visible: &JobPattern) {
+        for job in &mut self.jobs {
+            *job = visible.reveal(job, job).to_owned();
+        }
+    }
+
     fn describe(&self, job: &str) -> String {
         let Self { table, jobs, .. } = self;
         let others = jobs.join(", then job ");

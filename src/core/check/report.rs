@@ -12,6 +12,7 @@ use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job_pattern::JobPattern;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
@@ -70,6 +71,9 @@ pub struct CheckRequest {
     /// The job's tables; only with `CheckPart::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<JobTableInfo>,
+    /// The jobs that the findings may name.
+    #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
+    pub visible: JobPattern,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +116,7 @@ impl CheckRequest {
             guarded: Vec::new(),
             replica: None,
             own: Vec::new(),
+            visible: JobPattern::default(),
         }
     }
 }

@@ -75,6 +75,7 @@ export default {
   'why.lock': 'The target is waiting for a lock held by session {session} of {account}.',
   'why.lock.likely': 'The target is waiting for a lock, probably held by session {session} of {account}.',
   'do.lock': 'Let that session finish, or run `{fix}` on the target.',
+  'do.PEER1218': 'Restore the link between the sites, or start the peers that are down.',
   'why.PEER1301': 'A database of this job cannot be reached.',
   'do.PEER1301': 'Check that the server is running and that the peer can reach it.',
   'why.PEER1304': 'A database rejected the login: the user or password is wrong.',

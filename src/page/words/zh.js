@@ -74,6 +74,7 @@ export default {
   'why.lock': '目标端正在等待 {account} 的会话 {session} 持有的锁。',
   'why.lock.likely': '目标端正在等待锁，持有者可能是 {account} 的会话 {session}。',
   'do.lock': '等待该会话结束，或在目标端执行 `{fix}`。',
+  'do.PEER1218': '恢复机房之间的链路，或启动已停止的节点。',
   'why.PEER1301': '无法连接该任务的数据库。',
   'do.PEER1301': '确认数据库正在运行，且节点可以访问它。',
   'why.PEER1304': '数据库拒绝登录：用户名或密码错误。',

@@ -50,10 +50,6 @@ spec:
           env:
             - name: PEER_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: POD_IP
-              valueFrom: { fieldRef: { fieldPath: status.podIP } }
-            - name: PEER_ADVERTISE
-              value: $(POD_IP):7420
             # The volume's top directory is owned by root, so the peer creates a private subdirectory.
             - name: PEER_DATA_DIR
               value: /var/lib/peer/data
@@ -79,7 +75,8 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/peer }
             - { name: config, mountPath: /etc/peer/config, readOnly: true }
-            - { name: key, mountPath: /etc/peer/key, readOnly: true }
+            # A pod sees only its own key, so that revoking that key shuts the pod out.
+            - { name: key, mountPath: /etc/peer/peer.key, subPathExpr: $(PEER_NAME).key, readOnly: true }
       volumes:
         - name: config
           configMap: { name: {{ .Release.Name }} }
