@@ -129,7 +129,7 @@ fn applied_grants_are_printed_and_never_cover_a_system_schema() {
     assert!(printed.contains("TRIGGER, EVENT ON `crm`.* TO "), "{printed}");
     let global = format!(
         "SELECT GROUP_CONCAT(PRIVILEGE_TYPE) FROM information_schema.USER_PRIVILEGES \
-         WHERE GRANTEE = \"'{}'@'%'\" AND PRIVILEGE_TYPE NOT IN ('USAGE', 'SESSION_VARIABLES_ADMIN')",
+         WHERE GRANTEE = \"'{}'@'%'\" AND PRIVILEGE_TYPE NOT IN ('USAGE', 'SESSION_VARIABLES_ADMIN', 'REPLICATION_APPLIER')",
         dba.user()
     );
     assert_eq!(dba.cluster.text(&servers().target, &global), "");
@@ -151,8 +151,11 @@ fn applied_grants_are_printed_and_never_cover_a_system_schema() {
     );
 }
 
-fn assert_job_runs_without_row_events(name: &str) {
-    let dba = Dba::new(name);
+#[test]
+#[ignore = "needs MySQL"]
+fn default_account_on_mariadb_replicates_without_row_events() {
+    servers::use_pair("mariadb-11", "mariadb-11");
+    let dba = Dba::new("least_maria");
     dba.cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     dba.write_job("{}", "");
     dba.run(&["grants", "job.toml", "--apply"]).unwrap();
@@ -168,19 +171,6 @@ fn assert_job_runs_without_row_events(name: &str) {
 
     dba.apply_on_target(&["--row-events"]).unwrap();
     assert!(dba.may_send_row_events());
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn default_account_replicates_without_row_events_on_mysql() {
-    assert_job_runs_without_row_events("least");
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn default_account_replicates_without_row_events_on_mariadb() {
-    servers::use_pair("mariadb-11", "mariadb-11");
-    assert_job_runs_without_row_events("least_maria");
 }
 
 #[test]

@@ -24,12 +24,14 @@ impl<'a> Problem<'a> {
             (JobSituation::Paused | JobSituation::Stopped | JobSituation::Done, _) => return None,
             _ if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) => Self::of_reason(
                 view,
-                "run `peer members` in both sites, and restore the link or the peers; the job then continues automatically".to_owned(),
+                "run `peer members` in both sites, and restore the link or the peers; the job then continues automatically"
+                    .to_owned(),
             ),
             (JobSituation::Unplaced, _) => Self::of_reason(
                 view,
                 "remove the reason for one of these peers, such as a missing secret, or start another peer; the job then starts \
-                 automatically".to_owned(),
+                 automatically"
+                    .to_owned(),
             ),
             (JobSituation::Held, _) => Self::of_reason(
                 view,

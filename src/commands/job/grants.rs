@@ -49,7 +49,7 @@ pub struct PrintGrants {
     #[arg(long, value_name = "USER", requires = "apply")]
     #[serde(skip)]
     pub admin_user: Option<String>,
-    /// Also allow row events, which are faster; on MariaDB, the account can then write to every schema
+    /// On MariaDB, also allow row events; they are faster, but the account can then write to every schema
     #[arg(long, requires = "apply")]
     #[serde(skip)]
     pub row_events: bool,

@@ -203,10 +203,10 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     // Older servers lack these privileges, so they are wrapped in version comments, which those servers ignore.
     let reason = "runs DDL under the source's session settings";
     account.grant(Always, "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */", EVERYTHING, reason);
-    let replay = "USAGE /*!80018 , REPLICATION_APPLIER */ /*M! , BINLOG REPLAY */";
-    let reason = "only with --row-events: writes rows as row events, which is faster; on MariaDB, the account can then write to \
-        every schema";
-    account.grant(RowEvents, replay, EVERYTHING, reason);
+    let reason = "writes rows as row events, which is faster; MySQL still checks the table privileges";
+    account.grant(Always, "USAGE /*!80018 , REPLICATION_APPLIER */", EVERYTHING, reason);
+    let reason = "only on MariaDB, with --row-events: writes rows as row events, and lets the account write to every schema";
+    account.grant(RowEvents, "USAGE /*M! , BINLOG REPLAY */", EVERYTHING, reason);
     if sink.reverse_job.is_some() {
         account.grant(
             Always,
@@ -550,6 +550,7 @@ mod tests {
             "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
             "GRANT USAGE /*M! , SLAVE MONITOR */",
             "GRANT USAGE /*!80014 , SESSION_VARIABLES_ADMIN */",
+            "GRANT USAGE /*!80018 , REPLICATION_APPLIER */",
         ];
         assert_eq!(global, safe);
     }
