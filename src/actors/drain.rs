@@ -135,7 +135,7 @@ impl Drain {
         let address = self
             .me
             .address_of(peer)
-            .ok_or_else(|| silent("the peer's address is unknown"))?;
+            .ok_or_else(|| silent("there is no direct link to that peer"))?;
         match timeout(REQUEST_TIMEOUT, self.me.endpoint().request(address, order)).await {
             Ok(Ok(Response::Drained { is_changed } | Response::Leaves { is_changed })) => Ok(is_changed),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),

@@ -224,10 +224,13 @@ impl PeerContext {
         self.args.membership.roster()
     }
 
-    /// Returns where to reach a peer; `None` if the peer is unknown.
+    /// Returns where to reach a peer; `None` if the peer is unknown, or there is no direct link to it.
     pub fn address_of(&self, peer: &NodeId) -> Option<Destination> {
         let facts = self.args.membership.facts().borrow().clone();
-        facts.iter().find(|known| known.id == *peer).map(PeerFacts::destination)
+        facts
+            .iter()
+            .find(|known| known.id == *peer && !known.is_unreachable)
+            .map(PeerFacts::destination)
     }
 
     /// Returns `advertise.peer`, if the operator has set it.

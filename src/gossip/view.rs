@@ -222,11 +222,14 @@ impl Tracker {
     /// Returns the address of another running peer that has this peer's id and started no later than this peer. If there is
     /// such a peer, this peer was started from a copy of its `data_dir`.
     pub(crate) fn original(&self, address: SocketAddr) -> Option<SocketAddr> {
-        let own = self.entries.iter().filter(|((id, _), _)| *id == self.own);
-        let mut others = own.map(|(_, entry)| entry).filter(|entry| entry.address != address);
-        others
-            .find(|entry| entry.is_live && entry.heartbeats >= CLONE_HEARTBEATS)
-            .map(|entry| entry.address)
+        // Behind another NAT gateway, the original may have the same address.
+        let is_other = |start, entry: &Entry| entry.address != address || generation_of(start) < self.generation;
+        let mut others = self
+            .entries
+            .iter()
+            .filter(|((id, start), entry)| *id == self.own && is_other(*start, entry));
+        let (_, original) = others.find(|(_, entry)| entry.is_live && entry.heartbeats >= CLONE_HEARTBEATS)?;
+        Some(original.address)
     }
 
     /// Returns the cumulative number of heartbeats received from each peer.
@@ -324,7 +327,7 @@ impl Tracker {
 
 impl Entry {
     fn outlives(&self, newer: &Self) -> bool {
-        self.is_live && self.address != newer.address && self.last_heartbeat > newer.last_heartbeat && !newer.is_live
+        self.is_live && self.last_heartbeat > newer.last_heartbeat && !newer.is_live
     }
 
     fn first(seen: &GossipEntry, now: Duration) -> Self {
@@ -471,6 +474,18 @@ mod tests {
     fn clone_does_not_replace_the_own_entry() {
         let found = observe(&mut tracker(), 0, &[seen("own", 1, 5, true), seen("own", 2, 1, true)]);
         assert_eq!(found, [("own".into(), 1, MemberState::Alive)]);
+    }
+
+    #[test]
+    fn original_with_the_same_private_address_is_found_by_its_heartbeats() {
+        let mut tracker = Tracker::new(NodeId("own".into()), Generation(2), INTERVAL);
+        let address = seen("own", 1, 0, true).address;
+        for heartbeat in 0..=CLONE_HEARTBEATS {
+            assert_eq!(tracker.original(address), None);
+            let both = [seen("own", 1, heartbeat, true), seen("own", 2, heartbeat, true)];
+            observe(&mut tracker, heartbeat, &both);
+        }
+        assert_eq!(tracker.original(address), Some(address));
     }
 
     #[test]

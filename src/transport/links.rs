@@ -72,6 +72,8 @@ struct Link {
     peer: NodeId,
     connection: Connection,
     origin: LinkOrigin,
+    /// Whether this peer opens no further streams on the connection.
+    is_retired: bool,
     /// The number of acknowledgements and keep-alives received at the last call of `Links::take_heard`.
     frames_seen: u64,
 }
@@ -84,10 +86,15 @@ impl Link {
 
 impl Links {
     pub(super) fn add(&self, peer: NodeId, connection: Connection, origin: LinkOrigin) {
-        self.state().open.push(Link {
+        let open = &mut self.state().open;
+        if let LinkOrigin::Dialed { addr, .. } = origin {
+            open.retain(|replaced| !replaced.is_dialed_at(addr));
+        }
+        open.push(Link {
             peer,
             connection,
             origin,
+            is_retired: false,
             frames_seen: 0,
         });
     }
@@ -97,14 +104,15 @@ impl Links {
         let state = self.state();
         let dialed = |link: &&Link| link.is_dialed_at(to.addr) && to.accepts(&link.peer);
         let of_peer = |link: &&Link| to.peer.as_ref() == Some(&link.peer);
-        let found = state.open.iter().find(dialed).or_else(|| state.open.iter().rfind(of_peer));
+        let usable = || state.open.iter().filter(|link| !link.is_retired);
+        let found = usable().find(dialed).or_else(|| usable().rfind(of_peer));
         found.map(|link| link.connection.clone())
     }
 
     /// Returns the connection that was dialed at an address, and the peer that answered.
     pub(super) fn dialed_at(&self, addr: SocketAddr) -> Option<(NodeId, Connection)> {
         let state = self.state();
-        let link = state.open.iter().find(|link| link.is_dialed_at(addr))?;
+        let link = state.open.iter().find(|link| link.is_dialed_at(addr) && !link.is_retired)?;
         Some((link.peer.clone(), link.connection.clone()))
     }
 
@@ -117,13 +125,13 @@ impl Links {
         lock
     }
 
-    /// Makes the next stream dial again. Existing streams keep the connection, because it may only be slow. An accepted connection
-    /// is kept, because only the other side can replace it.
+    /// Makes the next stream dial again. The connection may only be slow, so it keeps its streams, and accepts new ones until it
+    /// is replaced. An accepted connection is not retired, because only the other side can replace it.
     pub(super) fn retire(&self, connection: &Connection) {
-        let is_retired = |link: &Link| {
-            matches!(link.origin, LinkOrigin::Dialed { .. }) && link.connection.stable_id() == connection.stable_id()
-        };
-        self.state().open.retain(|link| !is_retired(link));
+        for link in &mut self.state().open {
+            let is_dialed = matches!(link.origin, LinkOrigin::Dialed { .. });
+            link.is_retired |= is_dialed && link.connection.stable_id() == connection.stable_id();
+        }
     }
 
     /// Returns the peers that sent an acknowledgement or a keep-alive since the last call.

@@ -17,6 +17,9 @@ use crate::transport::error::{CLOSED_AS_REVOKED, TransportError};
 use crate::transport::key::{node_id_in, peer_name_in};
 use crate::transport::tls::{chain_of, peer_of};
 
+/// QUIC application code with which a peer is refused, but not told to exit.
+const CLOSED_AS_REINSTATED: quinn::VarInt = quinn::VarInt::from_u32(2);
+
 /// The revocation list of one endpoint, and the connections that it applies to. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct RevocationFilter(Arc<Mutex<FilterState>>);
@@ -110,13 +113,16 @@ pub(super) fn introducer_of(connection: &Connection) -> Option<Introducer> {
 /// Closes the connection and returns true if the other end is revoked. All certificates in its chain are checked, because the
 /// other end controls their order.
 fn close_if_revoked(connection: &Connection, list: &RevocationList) -> bool {
-    let is_revoked = !list.is_empty()
-        && chain_of(connection).iter().any(|certificate| {
+    let is_in = |list: &RevocationList| {
+        chain_of(connection).iter().any(|certificate| {
             peer_name_in(certificate).is_some_and(|name| list.has_name(&name))
                 || node_id_in(certificate).is_some_and(|node| list.has_node(&node))
-        });
+        })
+    };
+    let is_revoked = !list.is_empty() && is_in(list);
     if is_revoked {
-        connection.close(CLOSED_AS_REVOKED, b"revoked");
+        let is_final = is_in(&list.without_reinstated());
+        connection.close(if is_final { CLOSED_AS_REVOKED } else { CLOSED_AS_REINSTATED }, b"revoked");
     }
     is_revoked
 }

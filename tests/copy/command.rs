@@ -298,6 +298,8 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     until("the change arrives", LIMIT, || {
         (user.on_target("SELECT COUNT(*) FROM {}.orders") == "3").then_some(())
     });
+    let restart = ["--restart", "--existing-table", "truncate"];
+    assert_output(user.copy(&restart), 1, &["another run is still writing"]);
     following.kill().unwrap();
     following.wait().unwrap();
     user.cluster

@@ -4,6 +4,7 @@
 //! started the exchange also fetches the audit entries that it lacks. A command that changes a token contacts all peers
 //! immediately, so the token is valid everywhere when the command returns.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -32,6 +33,8 @@ use crate::wire::message::{Request, Response, StreamKind};
 
 /// Interval at which this peer compares its state hash with those of the other peers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to wait before repeating an exchange that changed nothing. Full tables may never become equal.
+const REPEAT_DELAY: Duration = Duration::from_secs(30);
 /// How long one peer may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A restarted peer rejects all tokens until it has synchronized with another peer, because a token may have been removed while
@@ -84,6 +87,8 @@ impl SharedAccess {
         let facts = self.me.membership().facts();
         let mut published = String::new();
         let mut turn = 0_usize;
+        // For each peer, the two hashes at the last exchange, and its time.
+        let mut exchanged: BTreeMap<NodeId, (Option<String>, String, Instant)> = BTreeMap::new();
         while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
             // A crash or a cancelled request may have come between a revocation and the removal of its tokens.
             self.drop_revoked_tokens().await;
@@ -98,14 +103,22 @@ impl SharedAccess {
                 let theirs = peer.access_root.as_ref();
                 peer.is_neighbor() && theirs.is_some_and(|theirs| is_outdated || *theirs != root)
             });
-            let differing: Vec<Destination> = differs.map(PeerFacts::destination).collect();
+            exchanged.retain(|_, (_, mine, at)| *mine == root && at.elapsed() < REPEAT_DELAY);
+            let is_repeat = |peer: &PeerFacts| {
+                exchanged
+                    .get(&peer.id)
+                    .is_some_and(|(theirs, ..)| *theirs == peer.access_root)
+            };
+            let differing: Vec<&PeerFacts> = differs.filter(|peer| !is_repeat(peer)).collect();
             if differing.is_empty() {
                 continue;
             }
             turn = turn.wrapping_add(1);
-            let address = &differing[turn % differing.len()];
-            if stop.run_until_cancelled(self.exchange(address)).await == Some(false) {
-                debug!(%address, "cannot synchronize tokens and the audit log");
+            let peer = differing[turn % differing.len()];
+            if stop.run_until_cancelled(self.exchange(&peer.destination())).await == Some(true) {
+                exchanged.insert(peer.id.clone(), (peer.access_root.clone(), root, Instant::now()));
+            } else {
+                debug!(peer = %peer.id, "cannot synchronize tokens and the audit log");
             }
         }
     }

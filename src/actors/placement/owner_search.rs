@@ -18,10 +18,6 @@ use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
 use crate::flow::sink::OwnershipStore;
 use crate::wire::message::Request;
 
-/// An owner that has not written to the target for this long is considered gone. Heartbeats are written every 2 s and read every
-/// second.
-const QUIET_MAX: Duration = Duration::from_secs(4);
-
 pub(crate) struct Search {
     pub job: JobId,
     pub instance: Option<JobInstanceId>,
@@ -73,7 +69,7 @@ async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration>
 /// is ignored here, because acquiring the fence will fail with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
     let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
-    let is_same_job = row.cluster_id == *me.cluster_id() && search.instance == Some(row.instance);
-    let is_other = is_same_job && row.owner.is_some_and(|owner| !me.is_self(&owner));
-    QUIET_MAX.checked_sub(row.quiet?).filter(|lasts| is_other && !lasts.is_zero())
+    let is_same_job = row.cluster_id == *me.cluster_id() && search.instance.as_ref() == Some(&row.instance);
+    let is_other = is_same_job && row.owner.as_ref().is_some_and(|owner| !me.is_self(owner));
+    row.owner_alive_for().filter(|_| is_other)
 }

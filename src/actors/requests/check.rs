@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_ok};
 use futures_util::stream::FuturesOrdered;
 use tokio::time::timeout;
 
@@ -25,7 +25,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::member::{Member, name_of};
-use crate::core::placement::ranking::rank;
+use crate::core::placement::ranking::{Outcome, rank};
 use crate::core::placement::reach::ServerLogin;
 use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
@@ -118,7 +118,7 @@ pub(super) struct PeerResponse {
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
     let me = peer.me();
-    let mut roster = roster_without_secrets(me);
+    let mut roster = roster_for_logins(me);
     let reached_by = probe_peers(me, spec, &roster).await;
     record_reachability(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
     record_reachability(&mut roster, &address(spec.sink.endpoint()), &reached_by.target);
@@ -134,11 +134,12 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     let source = round.inspect(Side::Source, inspector, None).await;
     let inspector = cluster::inspector(&placed.sink, &reached_by.target);
     round.inspect(Side::Target, inspector, source).await;
+    let sinks = rank(spec, Task::Sink, &me.roster().borrow());
     let of_cluster = [
         check_reachable(me, spec, Task::Source, &reached_by.source),
         check_reachable(me, spec, Task::Sink, &reached_by.target),
         cluster::check_placement(Task::Source, &placed.source, &reached_by.source),
-        cluster::check_placement(Task::Sink, &placed.sink, &reached_by.target),
+        cluster::check_link(&sinks).unwrap_or_else(|| cluster::check_placement(Task::Sink, &placed.sink, &reached_by.target)),
     ];
     let CheckRun {
         mut checks, readings, ..
@@ -153,11 +154,14 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     checks
 }
 
-/// Returns the roster without the published secrets. A check tries each login itself, which also covers a secret that was set a
-/// moment ago.
-fn roster_without_secrets(me: &PeerContext) -> Vec<Member> {
+/// Returns the roster without the published secrets and cut links, to rank the peers for one database at a time. A check tries
+/// each login itself, which also covers a secret that was set a moment ago.
+fn roster_for_logins(me: &PeerContext) -> Vec<Member> {
     let mut roster = me.roster().borrow().to_vec();
-    roster.iter_mut().for_each(|member| member.secrets = None);
+    for member in &mut roster {
+        member.secrets = None;
+        member.unreachable.clear();
+    }
     roster
 }
 
@@ -219,7 +223,7 @@ pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: 
 /// Returns the SHA-256 fingerprint of the certificate of a task's server, as seen by the peers that may run the task. Returns
 /// `None` if none of those peers receives a certificate.
 pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: Task) -> Option<String> {
-    let placed = JobRankings::new(spec, &roster_without_secrets(me), None, None);
+    let placed = JobRankings::new(spec, &roster_for_logins(me), None, None);
     let eligible = if task == Task::Source { placed.source } else { placed.sink }.eligible;
     let question = &CheckRequest::new(CheckPart::Certificate(task), spec);
     let mut answers = FuturesOrdered::from_iter(
@@ -243,6 +247,29 @@ pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: T
     None
 }
 
+/// Calls `ask` concurrently for the live peers that meet a task's requirements, whether or not they have room for the task.
+/// Returns the first success, or else the last error.
+pub(super) async fn ask_any<T, F: Future<Output = Result<T, String>>>(
+    me: &PeerContext,
+    spec: &JobSpec,
+    task: Task,
+    ask: impl Fn(NodeId) -> F,
+) -> Result<T, String> {
+    let ranking = rank(spec, task, &me.roster().borrow());
+    let suitable = ranking
+        .verdicts
+        .iter()
+        .filter(|one| !matches!(one.verdict, Outcome::Dead | Outcome::Excluded));
+    let attempts: Vec<_> = suitable
+        .take(PEERS_TO_ASK_MAX)
+        .map(|one| Box::pin(ask(one.peer.clone())))
+        .collect();
+    if attempts.is_empty() {
+        return Err(ranking.unplaced_reason(task));
+    }
+    select_ok(attempts).await.map(|(answer, _)| answer)
+}
+
 /// Runs one part of a check on the given peer, which may be this peer.
 pub(super) async fn ask(
     me: &PeerContext,
@@ -256,7 +283,7 @@ pub(super) async fn ask(
         let clock = ClockReading::default();
         return Ok(PeerResponse { report, clock });
     }
-    let address = me.address_of(peer).ok_or("the peer's address is unknown")?;
+    let address = me.address_of(peer).ok_or("there is no direct link to that peer")?;
     let asked_us = me.clock().wall_us();
     let question = Json::new(question.clone());
     let request = Request::Check { question };

@@ -22,8 +22,7 @@ use crate::core::ids::JobName;
 use crate::core::job::database_group::unknown_group;
 use crate::core::job::pair;
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::placement::summary::JobRankings;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::mysql::group_primaries::with_primaries;
 
 /// Timeout for inspecting the target through a peer. This timeout and the one for inspecting the source add up to less than the
@@ -115,15 +114,15 @@ pub(crate) async fn writers_of_target(
     spec: &JobSpec,
     own: &[JobTableInfo],
 ) -> Result<Vec<OverlappingTable>, String> {
-    let roster = me.roster().borrow().clone();
-    let placed = JobRankings::new(spec, &roster, None, None);
-    let (peer, _) = placed.sink.eligible.first().ok_or("no peer may run the sink")?;
-    let question = CheckRequest {
+    let question = &CheckRequest {
         own: own.to_vec(),
         ..CheckRequest::new(CheckPart::Writers, spec)
     };
-    let answered = check::ask(me, peer, &question, INSPECTION_TIMEOUT).await;
-    Ok(answered.and_then(require_connected)?.report.writers)
+    check::ask_any(me, spec, Task::Sink, |peer| async move {
+        let answered = check::ask(me, &peer, question, INSPECTION_TIMEOUT).await;
+        Ok(answered.and_then(require_connected)?.report.writers)
+    })
+    .await
 }
 
 /// Returns a fault if the job is inconsistent with the rest of the job table. The job is checked against its `reverse_job`,

@@ -6,11 +6,12 @@
 use std::future::Future;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::actors::targets::TargetOwnership;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::job::record::{Claim, JobRecord};
@@ -103,11 +104,31 @@ pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<Fe
     Ok(with_timeout(sink, TargetOwnership(sink).inspect(job)).await?)
 }
 
-/// Adopts the progress of a job that is not in this job table, which fences out its owner, and then deletes that progress.
+/// Adopts the progress of a job that is not in this job table, which fences out its last owner, and then deletes that progress.
 ///
 /// # Errors
-/// The target is unreachable from this peer, or returns an error.
+/// The owner is still writing, or the target is unreachable from this peer or returns an error.
 pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Fault> {
+    let alive_for = async || {
+        Ok::<_, Fault>(
+            with_timeout(sink, TargetOwnership(sink).inspect(&job))
+                .await?
+                .and_then(|row| row.owner_alive_for()),
+        )
+    };
+    // An owner that was killed a moment ago still counts as alive.
+    if let Some(left) = alive_for().await? {
+        sleep(left + Duration::from_secs(1)).await;
+        if alive_for().await?.is_some() {
+            return Err(Fault::new(
+                ErrorCode::ForeignProgress,
+                "target",
+                "another run is still writing to the target",
+                "the progress of a run that has ended",
+                "stop the other run, and try again",
+            ));
+        }
+    }
     let request = peer.me().acquire_request(job, peer.new_instance());
     let discard = async {
         let target = TargetOwnership(sink);

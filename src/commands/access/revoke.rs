@@ -95,7 +95,7 @@ impl PeerCommand for RevokePeer {
             .active()
             .filter(|(name, token)| after.taints(&token.via) && !is_kept(name));
         let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
-        let reinstated = &(&after.names() - &before.names()) - &names;
+        let reinstated = &(&(&after.names() & &access.revocations.list().names()) - &before.names()) - &names;
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),

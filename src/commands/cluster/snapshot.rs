@@ -14,6 +14,7 @@ use tokio::task::block_in_place;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
+use crate::actors::request_work;
 use crate::commands::arguments::duration;
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
@@ -153,12 +154,21 @@ impl PeerCommand for SnapshotCommand {
         // Wait for the first sync, because a peer that has just joined does not yet know which jobs exist or were purged.
         let synced = peer.me().await_first_sync().await;
         synced.map_err(|_| CommandError::not_ready("this peer", "the peer is shutting down"))?;
-        peer.access().exchange_with_all().await;
         match &self.action {
-            SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotResponse::Restored),
+            SnapshotAction::Restore(restore) => {
+                peer.access().exchange_with_all().await;
+                restore.run(peer).await.map(SnapshotResponse::Restored)
+            }
             action => {
+                // A mirror copies no tokens.
                 let is_for_mirror = matches!(action, SnapshotAction::Save(save) if save.mirror);
-                let snapshot = block_in_place(|| take_snapshot(peer, self.has_passwords(), is_for_mirror).encode());
+                if !is_for_mirror {
+                    peer.access().exchange_with_all().await;
+                }
+                let _admitted = request_work::admit_job_file(peer.caller()).await;
+                let has_passwords = self.has_passwords();
+                let peer = peer.clone();
+                let snapshot = request_work::run(move |_| take_snapshot(&peer, has_passwords, is_for_mirror).encode()).await;
                 Ok(SnapshotResponse::Saved { snapshot })
             }
         }

@@ -42,6 +42,9 @@ struct Revocation {
     via: Provenance,
     #[serde(default, skip_serializing_if = "Provenance::is_local")]
     undone_via: Provenance,
+    /// Whether the revocation is in force only because its lifting became void.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_reinstated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +82,7 @@ impl RevocationList {
             arrival: 0,
             via: via.clone(),
             undone_via: Provenance::default(),
+            is_reinstated: false,
         };
         self.insert(derived_id(random), revocation);
         self.evict();
@@ -137,6 +141,15 @@ impl RevocationList {
         self.active().any(|revocation| revocation.nodes.0.contains(node.0.as_str()))
     }
 
+    /// Returns the list without the reinstated revocations. Another peer may still vouch for their lifting, so the peers that they
+    /// name are refused, but are not told to exit.
+    #[must_use]
+    pub fn without_reinstated(&self) -> Self {
+        let mut list = self.clone();
+        list.0.retain(|_, revocation| !revocation.is_reinstated);
+        list
+    }
+
     /// Whether a record with this provenance has passed through a revoked peer.
     pub fn taints(&self, provenance: &Provenance) -> bool {
         self.active().any(|revocation| revocation.names_any(provenance))
@@ -187,6 +200,7 @@ impl RevocationList {
             }
             for (_, revocation) in self.0.iter_mut().filter(|(id, _)| void.contains(*id)) {
                 revocation.is_undone = false;
+                revocation.is_reinstated = true;
                 revocation.undone_via = Provenance::default();
             }
         }
@@ -250,6 +264,19 @@ mod tests {
         right.merge(one.clone(), &key("left"));
         assert_eq!(left.root_hash(), right.root_hash(), "the order of a merge does not matter");
         left
+    }
+
+    #[test]
+    fn reinstated_revocation_does_not_tell_the_peer_to_exit() {
+        let mut lifted = revoked("a");
+        lifted.undo(&label("bj-1"), &Provenance::default());
+        let mut list = revoked("a");
+        list.merge(lifted.clone(), &key("relay"));
+        list.revoke("b", label("relay"), &[], &Provenance::default());
+        assert!(list.has_name("bj-1"));
+        assert_eq!(list.without_reinstated().names(), ["relay".to_owned()].into());
+        list.merge(lifted, &key("honest"));
+        assert!(!list.has_name("bj-1"));
     }
 
     #[test]

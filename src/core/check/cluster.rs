@@ -92,6 +92,19 @@ pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[
     Finding::ok(id, object, names.join(", "))
 }
 
+/// Returns a failure if the peers for the sink task are alive, but have no direct link to a peer for the source task.
+pub fn check_link(sinks: &Ranking) -> Option<Finding> {
+    (sinks.is_cut_off() && sinks.unresponsive.is_empty()).then(|| {
+        Finding::fail(
+            ErrorCode::SinkPlacement,
+            "placement of the sink task",
+            sinks.unplaced_reason(Task::Sink),
+            "a direct link between the peers of the two tasks",
+            "allow incoming UDP on the peers' port in one of the two sites",
+        )
+    })
+}
+
 /// Checks that some peer is both eligible to run a task and able to reach its database.
 pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -> Finding {
     let id = match task {

@@ -65,6 +65,15 @@ impl FenceRow {
     /// The `owner_name` of a fence that a cut-over has closed permanently. Peer names cannot contain a space.
     pub(crate) const RETIRED: &str = "peer switch";
 
+    /// Returns how much longer the owner counts as alive because of its last write; `None` if there is no such owner.
+    pub(crate) fn owner_alive_for(&self) -> Option<Duration> {
+        /// Heartbeats are written every 2 s and read every second.
+        const QUIET_MAX: Duration = Duration::from_secs(4);
+        QUIET_MAX
+            .checked_sub(self.quiet?)
+            .filter(|left| self.owner.is_some() && !left.is_zero())
+    }
+
     /// Whether the owner was fenced out by `stop --fence`. The fence then has no owner, and `owner_name` records where the
     /// command was issued.
     pub fn is_fenced_out(&self) -> bool {

@@ -90,18 +90,6 @@ impl Ranking {
     /// Explains why no peer is eligible, by listing each peer with its reason. If a suitable peer cannot be reached, the peers
     /// that could never run the task are left out, because they would suggest the wrong cause.
     pub fn unplaced_reason(&self, task: Task) -> String {
-        if !self.unresponsive.is_empty() {
-            let names = self.unresponsive.iter().take(NAMED_MAX).join(" or ");
-            let down = if self.unresponsive.len() == 1 {
-                "that peer is"
-            } else {
-                "those peers are"
-            };
-            return format!(
-                "cannot reach {names} to run the {} task: the link is cut, or {down} down",
-                task.as_str()
-            );
-        }
         let words: &[Outcome] = if self.is_cut_off() {
             &[Outcome::Unreachable, Outcome::Full, Outcome::Draining]
         } else {
@@ -116,6 +104,19 @@ impl Ranking {
         listed.truncate(NAMED_MAX);
         if more > 0 {
             listed.push(format!("and {more} more"));
+        }
+        if !self.unresponsive.is_empty() {
+            let names = self.unresponsive.iter().take(NAMED_MAX).join(" or ");
+            let down = if self.unresponsive.len() == 1 {
+                "that peer is"
+            } else {
+                "those peers are"
+            };
+            let cut = format!(
+                "cannot reach {names} to run the {} task: the link is cut, or {down} down",
+                task.as_str()
+            );
+            return [cut].iter().chain(&listed).join("; ");
         }
         let listed = if listed.is_empty() {
             "no peers are known".to_owned()
@@ -340,7 +341,11 @@ fn exclude_unpairable(
         let allowed = sources
             .iter()
             .filter(|(_, other)| rules.violated_by_pair(&own, other).is_none());
-        let allowed: Vec<&Member> = allowed.map(|(source, _)| *source).collect();
+        let mut allowed: Vec<&Member> = allowed.map(|(source, _)| *source).collect();
+        // The source task leaves a draining peer if there is another, so the sink needs a link to that one.
+        if allowed.iter().any(|source| !source.is_draining) {
+            allowed.retain(|source| !source.is_draining);
+        }
         if allowed.is_empty() {
             let text = rules.both.iter().map(Rule::text).join(", ");
             let rule = format!("{text}: no peer would remain for the source task");

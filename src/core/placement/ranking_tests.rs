@@ -487,3 +487,25 @@ fn pair_without_a_direct_link_is_avoided() {
         "no peer is eligible to run the source task: sh-1 unreachable (no direct link to bj-1, the peer of the sink task)"
     );
 }
+
+#[test]
+fn sink_leaves_a_peer_that_reaches_only_a_draining_source_peer() {
+    let mut roster = ["sh-1", "sh-2"].map(|name| member(name, "shanghai")).to_vec();
+    roster.extend(["bj-1", "bj-2"].map(|name| member(name, "beijing")));
+    roster[2].unreachable.insert(NodeId("id-sh-2".into()));
+    assert_eq!(eligible(&rank(&spec("orders"), Task::Sink, &roster)), ["id-bj-1", "id-bj-2"]);
+    roster[0].is_draining = true;
+    assert_eq!(eligible(&rank(&spec("orders"), Task::Sink, &roster)), ["id-bj-2"]);
+}
+
+#[test]
+fn unresponsive_peer_does_not_hide_a_full_one() {
+    let mut roster = [member("bj-1", "beijing"), member("bj-2", "beijing")];
+    roster[0].state = MemberState::Dead;
+    roster[1].tasks.sink = 8;
+    let reason = rank(&spec("orders"), Task::Sink, &roster).unplaced_reason(Task::Sink);
+    assert!(
+        reason.starts_with("cannot reach bj-1") && reason.contains("; bj-2 full"),
+        "{reason}"
+    );
+}
