@@ -16,6 +16,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
+use crate::core::member::require_link;
 use crate::flow::join::unwrap_join;
 use crate::gossip::keys::{Departure, Fact};
 use crate::store::database::Store;
@@ -132,10 +133,11 @@ impl Drain {
                 fix,
             )
         };
+        require_link(&self.me.view().roster, peer)?;
         let address = self
             .me
             .address_of(peer)
-            .ok_or_else(|| silent("there is no direct link to that peer"))?;
+            .ok_or_else(|| silent("the peer's address is unknown"))?;
         match timeout(REQUEST_TIMEOUT, self.me.endpoint().request(address, order)).await {
             Ok(Ok(Response::Drained { is_changed } | Response::Leaves { is_changed })) => Ok(is_changed),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),

@@ -62,7 +62,7 @@ impl Init {
         }
         let file = path.display();
         terminal::eprint_line(&format!(
-            "Wrote {file}. If you have several sites, uncomment its two constraints to keep each task near its database.\nNext:\n  peer grants {file} --apply    creates the accounts, and stores their passwords for the peer on this machine\n  peer submit {file} --wait     checks and starts the job"
+            "Wrote {file}.\nNext (with two sites, use --apply=source in one and --apply=target in the other):\n  peer grants {file} --apply    creates the accounts, and stores their passwords for the peer on this machine\n  peer submit {file} --wait     checks and starts the job"
         ));
         if source.password.is_some() || target.password.is_some() {
             terminal::eprint_line(

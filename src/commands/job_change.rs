@@ -18,6 +18,8 @@ use crate::core::health::summary::Desired;
 use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
+use crate::core::job::spec::Task;
+use crate::core::member::require_link;
 
 /// Finds a job that is not purged.
 ///
@@ -27,6 +29,15 @@ pub fn live_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, Com
     let table = peer.jobs().view();
     let found = table.get(name).filter(|record| record.is_alive()).cloned();
     found.ok_or_else(|| no_such_job(peer, name))
+}
+
+/// Refuses a command that needs an answer from the peers of the job's `tasks`, if this peer has no direct link to one of them.
+pub(crate) fn require_links(peer: &PeerHandle, record: &JobRecord, tasks: &[Task]) -> Result<(), CommandError> {
+    let roster = peer.view().roster;
+    let mut needed = tasks.iter().filter_map(|task| record.claim.as_ref()?.peer_of(*task));
+    needed
+        .try_for_each(|id| require_link(&roster, id))
+        .map_err(CommandError::failed)
 }
 
 /// Refuses to change or purge a job during its cut-over. Otherwise the source could be left read-only, with no switch left to

@@ -104,7 +104,8 @@ impl SecretError {
             Self::Missing { name, endpoint, .. } => {
                 format!(
                     "if this peer should run the task, copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
-                     source, or `peer secret set {name} --for {endpoint} --use write` for a target"
+                     source, or `peer secret set {name} --for {endpoint} --use write` for a target. If the account does not \
+                     exist yet, `peer grants FILE --apply` creates both the account and the secret"
                 )
             }
             Self::NotFor { name, endpoint } => format!(

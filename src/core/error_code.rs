@@ -99,6 +99,7 @@ error_codes! {
     KeyGenerationFailed = 1216,
     AdvertisedAddressUnreachable = 1217,
     TaskPeersUnreachable = 1218,
+    NoDirectLink = 1219,
 
     // MySQL
     DatabaseUnreachable = 1301,

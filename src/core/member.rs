@@ -5,8 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::secret_inventory::SecretInventory;
 
@@ -125,6 +128,30 @@ pub fn name_of(roster: &[Member], id: &NodeId) -> String {
     find(roster, id).map_or_else(|| id.0.clone(), |member| member.name.clone())
 }
 
+/// Checks that the roster's own peer can send a request to `id`, or would at least get the usual error for a peer that is down.
+///
+/// # Errors
+/// There is no direct link. The fix names peers that have one.
+pub(crate) fn require_link(roster: &[Member], id: &NodeId) -> Result<(), Fault> {
+    let own = roster.iter().find(|member| member.is_self && member.unreachable.contains(id));
+    let (Some(own), Some(wanted)) = (own, find(roster, id)) else {
+        return Ok(());
+    };
+    let linked = roster
+        .iter()
+        .filter(|member| member.is_live() && !member.is_cut_off_from(wanted));
+    Err(Fault::new(
+        ErrorCode::NoDirectLink,
+        format!("peer {}", wanted.name),
+        format!("{} has no direct link to that peer", own.name),
+        "",
+        format!(
+            "run the command on {}",
+            linked.take(4).map(|member| &member.name).join(" or ")
+        ),
+    ))
+}
+
 /// Replaces the peer ids in `text` with peer names, which are easier to read.
 pub fn with_names(roster: &[Member], text: &str) -> String {
     let is_in = |member: &&Member| !member.id.0.is_empty() && text.contains(&member.id.0);
@@ -148,6 +175,20 @@ mod tests {
             with_names(&roster, "the source task at `4f2a` ended"),
             "the source task at `sh-1` ended"
         );
+    }
+
+    #[test]
+    fn missing_link_names_the_peers_that_can_run_the_command() {
+        let mut roster = ["branch-1", "head", "branch-2"].map(|name| Member {
+            id: NodeId(name.into()),
+            name: name.into(),
+            ..Member::default()
+        });
+        roster[0].is_self = true;
+        roster[0].unreachable.insert(NodeId("branch-2".into()));
+        assert!(require_link(&roster, &roster[1].id).is_ok());
+        let fault = require_link(&roster, &roster[2].id).expect_err("no link");
+        assert_eq!(fault.fix.to_string(), "run the command on head or branch-2");
     }
 
     #[test]

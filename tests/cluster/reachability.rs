@@ -149,4 +149,7 @@ fn secrets_keep_tasks_in_their_sites_and_a_cut_is_reported_as_a_cut() {
     cluster.set_cut(false);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after the cut')"]);
     cluster.await_equal(Duration::from_secs(60));
+
+    let drained = near_target.json(&["node", "drain", "site1"]).unwrap();
+    assert_eq!(drained["stranded_jobs"][0], cluster.job.name, "{drained}");
 }

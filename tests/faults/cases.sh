@@ -194,6 +194,7 @@ case_partition_without_source() {
     takeover "$fault_at"
     [[ $(owner_of sink) != "$owner" ]] || fail "$owner kept the sink without a source"
     await 20 "status says that $owner has no link to a source peer" has_verdict "$owner" unreachable
+    [[ $(ask "$owner" node drain sh-1) == *PEER1219* ]] || fail "$owner does not say that it has no direct link to sh-1"
     ask sh-1 check "$case_dir/job.toml" >"$case_dir/check.txt" || fail "peer check refuses the job, although one pair of peers is left"
     calm "$($short && echo 10 || echo 60)"
     heal

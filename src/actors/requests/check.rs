@@ -24,7 +24,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
-use crate::core::member::{Member, name_of};
+use crate::core::member::{Member, find, name_of, require_link};
 use crate::core::placement::ranking::{Outcome, rank};
 use crate::core::placement::reach::ServerLogin;
 use crate::core::placement::summary::JobRankings;
@@ -118,6 +118,9 @@ pub(super) struct PeerResponse {
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
     let me = peer.me();
+    if let Some(unchecked) = check_links_from_here(me, spec) {
+        return unchecked;
+    }
     let mut roster = roster_for_logins(me);
     let reached_by = probe_peers(me, spec, &roster).await;
     record_reachability(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
@@ -152,6 +155,24 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
     );
     checks.add(Side::Cluster, me.name(), cluster::check_clock_skew(&readings));
     checks
+}
+
+/// Returns a failure if this peer has no direct link to any peer that could check one of the databases.
+fn check_links_from_here(me: &PeerContext, spec: &JobSpec) -> Option<Checks> {
+    let roster = me.roster().borrow().clone();
+    [(Task::Source, Side::Source), (Task::Sink, Side::Target)]
+        .into_iter()
+        .find_map(|(task, side)| {
+            let eligible = rank(spec, task, &roster).eligible;
+            let fault = eligible
+                .iter()
+                .map(|(peer, _)| require_link(&roster, peer))
+                .reduce(Result::or)?
+                .err()?;
+            let mut checks = Checks::default();
+            checks.add(side, me.name(), [Finding::from_fault(fault)]);
+            Some(checks)
+        })
 }
 
 /// Returns the roster without the published secrets and cut links, to rank the peers for one database at a time. A check tries
@@ -205,6 +226,12 @@ async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Rea
         };
         reached_by.source.push(reach(source));
         reached_by.target.push(reach(target));
+    }
+    // Once a database's site is known, it is no fault that the peers of other sites cannot log in.
+    for results in [&mut reached_by.source, &mut reached_by.target] {
+        let site = |one: &ProbeResult| find(roster, &one.peer).map(|member| &member.datacenter);
+        let sites: Vec<_> = results.iter().filter(|one| one.fault.is_none()).map(site).collect();
+        results.retain(|one| sites.is_empty() || sites.contains(&site(one)));
     }
     reached_by
 }

@@ -25,6 +25,7 @@ use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::job::status::SinkStatus;
+use crate::core::member::require_link;
 use crate::core::placement::summary::JobRankings;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -112,6 +113,7 @@ impl Verifications {
             job: record.name.clone(),
             order: Json::new(order),
         };
+        require_link(&peer.view().roster, owner)?;
         let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
         match timeout(RESPONSE_TIMEOUT, peer.me().endpoint().request(address, &question)).await {
             Ok(Ok(Response::Verified { report })) => Ok(report.into_inner()),

@@ -273,7 +273,7 @@ impl TokensView {
                 ""
             };
             text.push_str(&format!(
-                "not yet updated, because they do not answer: {silent}. These peers are updated when they return{still}\n"
+                "not confirmed, because they do not answer: {silent}. These peers are updated as soon as they hear from another member{still}\n"
             ));
         }
         text

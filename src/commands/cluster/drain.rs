@@ -12,7 +12,11 @@ use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
+use crate::core::job::merge::{EffectiveState, effective};
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::Task;
 use crate::core::member::Member;
+use crate::core::placement::ranking::rank;
 
 /// Move a peer's tasks away and assign no new ones
 ///
@@ -65,7 +69,41 @@ async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Resul
     let named = named_peer(peer, name)?;
     let changed = peer.drain().set_on_peer(&named.id, is_draining).await.map_err(no_response)?;
     let action = if is_draining { "drain" } else { "undrain" };
-    Ok(PeerChangeView::new(named.name, named.id, action, changed))
+    Ok(PeerChangeView {
+        stranded_jobs: if is_draining {
+            stranded_jobs(peer, &named.id)
+        } else {
+            Vec::new()
+        },
+        ..PeerChangeView::new(named.name, named.id, action, changed)
+    })
+}
+
+/// Returns the jobs with a task on `drained` that no other peer can run.
+fn stranded_jobs(peer: &PeerHandle, drained: &NodeId) -> Vec<String> {
+    let mut others = peer.view().roster.to_vec();
+    others
+        .iter_mut()
+        .filter(|member| member.id == *drained)
+        .for_each(|member| member.is_draining = true);
+    let is_stranded = |record: &JobRecord| {
+        let EffectiveState::Run(run) = effective(record) else {
+            return None;
+        };
+        let spec = run.job_spec().ok()?;
+        let claim = record.claim.as_ref()?;
+        let mut tasks = [Task::Source, Task::Sink]
+            .into_iter()
+            .filter(|task| claim.peer_of(*task) == Some(drained));
+        tasks
+            .any(|task| rank(&spec, task, &others).eligible.is_empty())
+            .then(|| record.name.0.clone())
+    };
+    peer.jobs()
+        .view()
+        .records()
+        .filter_map(|record| is_stranded(record))
+        .collect()
 }
 
 /// Shut down a peer after moving its tasks away
@@ -146,6 +184,9 @@ pub struct PeerChangeView {
     pub action: String,
     /// False if the peer was already in the requested state.
     pub changed: bool,
+    /// The jobs with a task on the drained peer that no other peer can run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stranded_jobs: Vec<String>,
 }
 
 impl PeerChangeView {
@@ -155,6 +196,7 @@ impl PeerChangeView {
             id: id.0,
             action: action.to_owned(),
             changed,
+            stranded_jobs: Vec::new(),
         }
     }
 }
@@ -172,6 +214,14 @@ impl ResponseText for PeerChangeView {
             ("forget", _) => "was removed from the member list; if it is still alive, it rejoins when it answers",
             (other, _) => other,
         };
-        format!("{} {done}\n", self.name)
+        let name = &self.name;
+        if self.stranded_jobs.is_empty() {
+            return format!("{name} {done}\n");
+        }
+        format!(
+            "{name} is draining, but no other peer can run its tasks of: {}. Its sink tasks stop, and its source tasks stay.\n\
+             `peer status JOB` shows why, and `peer node undrain {name}` ends the drain.\n",
+            self.stranded_jobs.join(", ")
+        )
     }
 }

@@ -16,14 +16,14 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
-use crate::commands::job_change::live_job;
+use crate::commands::job_change::{live_job, require_links};
 use crate::commands::text::{table, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 
 /// Maximum length of a value in the side-by-side display of source and target.
 const VALUE_CHARS_MAX: usize = 40;
@@ -65,6 +65,9 @@ pub(crate) async fn inspect_target(peer: &PeerHandle, record: &JobRecord) -> Res
         )
     })?;
     let seen = target_state::inspect_target(peer.me(), record, &spec).await;
+    if seen.is_err() {
+        require_links(peer, record, &[Task::Sink])?;
+    }
     seen.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))
 }
 

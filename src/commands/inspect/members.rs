@@ -171,6 +171,15 @@ impl ResponseText for MembersView {
             self.members.len(),
             self.as_seen_by
         );
+        let hidden = self
+            .members
+            .iter()
+            .filter(|member| member.dials_out_only)
+            .map(|member| &member.name)
+            .join(", ");
+        if !hidden.is_empty() {
+            let _ = writeln!(text, "dialing out only, as behind NAT: {hidden}");
+        }
         for member in &self.members {
             // Each pair is printed once.
             let later = member.unreachable.iter().filter(|other| **other > member.name).join(", ");
@@ -203,7 +212,7 @@ fn row(member: &MemberView) -> Vec<String> {
         or_unknown(member.version.as_deref()),
         tasks(member.tasks.source),
         tasks(member.tasks.sink),
-        or_unknown(member.address.as_deref()) + if member.dials_out_only { " (dials out only)" } else { "" },
+        or_unknown(member.address.as_deref()),
     ]
 }
 

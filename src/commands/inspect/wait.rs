@@ -17,12 +17,14 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::status::{Status, StatusView};
+use crate::commands::job_change::{live_job, require_links};
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
+use crate::core::job::spec::Task;
 use crate::core::redactable::Redactable;
 use crate::core::stream::transaction_set::TransactionSet;
 
@@ -86,6 +88,7 @@ impl PeerCommand for WaitForGtids {
     async fn run(self, peer: &PeerHandle) -> Result<WaitView, CommandError> {
         let deadline = Instant::now() + self.timeout.min(WAIT_MAX);
         loop {
+            require_links(peer, &*live_job(peer, &self.job)?, &[Task::Sink])?;
             let view = WaitView::new(Status { job: self.job.clone() }.run(peer).await?, &self.gtid);
             if !view.is_pending() || Instant::now() >= deadline {
                 return Ok(view);

@@ -16,7 +16,7 @@ use crate::commands::arguments::{duration, job_name};
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch};
+use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch, require_links};
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
@@ -26,7 +26,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
-use crate::core::job::spec::StartPoint;
+use crate::core::job::spec::{StartPoint, Task};
 
 /// Cut over: move the writes from the source to the target
 ///
@@ -175,7 +175,10 @@ impl PeerCommand for Switch {
             None if is_about_running => Err(refuse("the job was never switched", undecided)),
             Some(last) if last.phase.is_running() => Err(refuse("a switch is already in progress", "one switch at a time")),
             Some(_) if Cutover::is_retired(&record) => Err(refuse("the job was already switched", "a streaming job")),
-            _ => self.begin(peer, &record).await,
+            _ => {
+                require_links(peer, &record, &[Task::Source, Task::Sink])?;
+                self.begin(peer, &record).await
+            }
         }
     }
 }

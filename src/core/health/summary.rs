@@ -110,6 +110,9 @@ impl<'a> JobSummary<'a> {
         let has_no_peer = |placed: JobRankings| placed.sink.eligible.is_empty() || placed.source.eligible.is_empty();
         match &self.brief {
             Some(brief) if self.claim.is_some() => match brief.phase {
+                SinkPhase::Starting if self.placed().is_some_and(|placed| placed.source.eligible.is_empty()) => {
+                    JobPhase::Unplaced
+                }
                 SinkPhase::Starting => JobPhase::Starting,
                 SinkPhase::Copying => JobPhase::Copying,
                 // The spec asks for tables that the target does not have yet.

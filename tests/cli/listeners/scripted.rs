@@ -137,6 +137,7 @@ fn peer_change(name: &str, action: &str) -> Result<PeerChangeView, CommandError>
         id: format!("id-of-{name}"),
         action: action.to_owned(),
         changed: true,
+        stranded_jobs: Vec::new(),
     })
 }
 
