@@ -25,7 +25,7 @@ use crate::telemetry::terminal;
 /// # Errors
 /// The server is unreachable, presents a different certificate than last time, is not accepted, or refuses the account.
 pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
-    let known = KnownServers::for_user();
+    let known = KnownServers::for_user("known_servers");
     let has_own_settings = url.chosen_by == ChosenBy::User || url.password.is_some();
     let (certificate, is_new) = match (&url.certificate, url.tls) {
         (Some(given), _) if has_own_settings => (Some(given.clone()), false),
@@ -53,7 +53,12 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
             url.address()
         ));
     }
-    let mut is_accepted = !is_new || url.chosen_by != ChosenBy::JobFile { is_trusted: false };
+    // Knowing a server's certificate is not consent, because the user may have logged in there with another password.
+    let accepted = KnownServers::for_user("accepted_servers");
+    let was_accepted = certificate
+        .as_ref()
+        .is_some_and(|digits| accepted.contains(&url.address(), digits));
+    let mut is_accepted = was_accepted || url.chosen_by != ChosenBy::JobFile { is_trusted: false };
     if !is_accepted && !has_own_settings && io::stdin().is_terminal() {
         is_accepted = output::is_confirmed(&format!("The job's {side} is {}. Send it your password?", url.address()));
         if !is_accepted {
@@ -95,6 +100,15 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
             Ok(()) => format!("  It is now remembered in {}.", known.file.display()),
             Err(error) => format!("  It cannot be remembered in {}: {error}", known.file.display()),
         });
+    }
+    let is_consent = is_accepted && !was_accepted && url.chosen_by != ChosenBy::User;
+    if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_consent)
+        && let Err(error) = accepted.add(&url.address(), digits)
+    {
+        terminal::eprint_line(&format!(
+            "Your consent cannot be remembered in {}: {error}",
+            accepted.file.display()
+        ));
     }
     Ok((database, session))
 }
@@ -216,12 +230,12 @@ struct KnownServers {
 }
 
 impl KnownServers {
-    fn for_user() -> Self {
+    fn for_user(file: &str) -> Self {
         let folder = std::env::var_os("XDG_CONFIG_HOME")
             .filter(|path| !path.is_empty())
             .map_or_else(|| home().join(".config"), PathBuf::from);
         Self {
-            file: folder.join("peer/known_servers"),
+            file: folder.join("peer").join(file),
         }
     }
 
@@ -249,6 +263,11 @@ impl KnownServers {
         }
         let repair = format!("delete line {number} of {}", self.file.display());
         Err(impersonation(address, shown, remembered, &repair))
+    }
+
+    fn contains(&self, address: &str, digits: &str) -> bool {
+        let wanted = format!("{address} sha256:{digits}");
+        fs::read_to_string(&self.file).is_ok_and(|text| text.lines().any(|line| line.eq_ignore_ascii_case(&wanted)))
     }
 
     fn add(&self, address: &str, digits: &str) -> io::Result<()> {

@@ -174,9 +174,15 @@ pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<A
     // Every account has the privileges of MariaDB's role PUBLIC. It also has the schema and object privileges of its own and the
     // anonymous user name at any host pattern that matches.
     let is_holder = format!("(user, LOWER(host)) IN (({user}, {host}), ('PUBLIC', ''))");
+    // A host is a pattern, a network such as 10.0.0.0/255.0.0.0 or 10.0.0.0/8, or empty for any host.
+    let suffix = "SUBSTRING_INDEX(host, '/', -1)";
+    let mask = format!("IF({suffix} LIKE '%.%', INET_ATON({suffix}), ~0 << (32 - {suffix}))");
+    let is_in_network =
+        format!("host LIKE '%/%' AND (INET_ATON({host}) ^ INET_ATON(SUBSTRING_INDEX(host, '/', 1))) & {mask} = 0");
+    let matches_host = format!("({host} LIKE LOWER(host) OR host = '' OR {is_in_network})");
     let sql = format!(
         "SELECT DISTINCT role_user, role_host, {is_holder} FROM ({}) held \
-         WHERE {is_holder} OR user IN ({user}, '') AND {host} LIKE LOWER(host) AND (user, host) = (role_user, role_host)",
+         WHERE {is_holder} OR user IN ({user}, '') AND {matches_host} AND (user, host) = (role_user, role_host)",
         flavor.held_roles()
     );
     session.execute("SET SESSION sql_mode = ''").await?;

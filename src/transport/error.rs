@@ -16,6 +16,8 @@ use crate::wire::error::WireError;
 
 /// QUIC application code with which the connection of a revoked peer is closed.
 pub(super) const CLOSED_AS_REVOKED: quinn::VarInt = quinn::VarInt::from_u32(1);
+/// The same for a revocation that another member may still lift. The peer is refused, but does not exit.
+pub(super) const CLOSED_AS_REINSTATED: quinn::VarInt = quinn::VarInt::from_u32(2);
 
 /// TLS alerts that mean that the other side rejected our certificate: bad, unsupported or unknown certificate, unknown CA,
 /// decrypt error, and certificate required (RFC 8446 section 6).
@@ -86,11 +88,13 @@ impl TransportError {
             return Self::KeyMismatch { addr };
         }
         match error {
-            Cause::ApplicationClosed(close) if close.error_code == CLOSED_AS_REVOKED => Self::Refused {
-                addr,
-                code: ErrorCode::PeerRevoked,
-                text: "the cluster has revoked the connecting peer".to_owned(),
-            },
+            Cause::ApplicationClosed(close) if [CLOSED_AS_REVOKED, CLOSED_AS_REINSTATED].contains(&close.error_code) => {
+                Self::Refused {
+                    addr,
+                    code: ErrorCode::PeerRevoked,
+                    text: "the cluster has revoked the connecting peer".to_owned(),
+                }
+            }
             Cause::LocallyClosed => Self::Lost {
                 addr,
                 reason:

@@ -13,12 +13,9 @@ use crate::core::access::provenance::Introducer;
 use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
 use crate::core::label::Label;
-use crate::transport::error::{CLOSED_AS_REVOKED, TransportError};
+use crate::transport::error::{CLOSED_AS_REINSTATED, CLOSED_AS_REVOKED, TransportError};
 use crate::transport::key::{node_id_in, peer_name_in};
 use crate::transport::tls::{chain_of, peer_of};
-
-/// QUIC application code with which a peer is refused, but not told to exit.
-const CLOSED_AS_REINSTATED: quinn::VarInt = quinn::VarInt::from_u32(2);
 
 /// The revocation list of one endpoint, and the connections that it applies to. Clones share them.
 #[derive(Clone, Debug, Default)]

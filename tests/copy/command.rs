@@ -189,20 +189,26 @@ fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
         user.cluster.run(
             &server,
             &[
-                "CREATE USER web, app, member",
+                "CREATE USER web, app, member, lan@'10.1.1.1'",
                 "CREATE ROLE reader",
                 "GRANT reader TO member",
-                "GRANT ALL ON {}.* TO web, app, member",
+                "GRANT ALL ON {}.* TO web, app, member, lan@'10.1.1.1'",
             ],
         );
     }
     user.cluster.run(
         &user.target,
-        &["GRANT SELECT ON mysql.* TO web", "GRANT SELECT ON hr.* TO reader"],
+        &[
+            "GRANT SELECT ON mysql.* TO web",
+            "GRANT SELECT ON hr.* TO reader",
+            "CREATE USER lan@'10.0.0.0/255.0.0.0'",
+            "GRANT SELECT ON pay.* TO lan@'10.0.0.0/255.0.0.0'",
+        ],
     );
     user.cluster.on_source(&[
         "USE {}",
         "CREATE DEFINER = app PROCEDURE harmless() SELECT 1",
+        "CREATE DEFINER = lan@'10.1.1.1' PROCEDURE by_network() SELECT 1",
         "CREATE DEFINER = member PROCEDURE by_role() SELECT 1",
         "CREATE DEFINER = web PROCEDURE by_web() SELECT * FROM mysql.user",
         "CREATE DEFINER = web SQL SECURITY INVOKER VIEW of_web AS SELECT 1",
@@ -229,7 +235,7 @@ fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
     assert_output(copy(&["--allow-stronger-definers"]), 0, &["SELECT ON `hr`.*"]);
     assert_eq!(
         created(),
-        "at_web,audited,best,by_role,by_web,for_web,harmless,nightly,of_web,place,totals"
+        "at_web,audited,best,by_network,by_role,by_web,for_web,harmless,nightly,of_web,place,totals"
     );
 
     // The copying account does not take the place of root.

@@ -242,6 +242,11 @@ fn stored_password_goes_only_to_a_server_that_its_owner_accepted() {
     store_password();
     assert!(dba.apply_on_target(&[]).is_err());
 
+    // Nor does a certificate that another command has remembered.
+    fs::create_dir_all(dba.known_servers().parent().unwrap()).unwrap();
+    fs::write(dba.known_servers(), format!("{address} sha256:{}\n", target.certificate())).unwrap();
+    assert!(dba.apply_on_target(&[]).is_err());
+
     dba.apply_on_target(&["--trust-server", &address]).unwrap();
     dba.apply_on_target(&[]).unwrap();
 

@@ -132,6 +132,8 @@ async fn p8_hostile_member_can_neither_block_nor_undo_revocations() {
         entry["is_undone"] = true.into();
     }
     share(list).await;
+    let members = peers.peer("two").json(&["members"]).unwrap();
+    share(json!({ "planted": { "is_undone": true, "name": "earlier", "nodes": [members["members"][0]["id"]] } })).await;
     for prefix in ["not valid ", "valid-"] {
         let entry = |number| json!({ "is_undone": false, "name": format!("{prefix}{number}"), "nodes": [] });
         let flood = (0..400).map(|number| (hex256(format!("{prefix}{number}").as_bytes())[..32].to_owned(), entry(number)));
@@ -205,4 +207,22 @@ fn revoked_peer_exits_and_its_job_moves() {
     assert!(cluster.peers.peer("one").log().contains("PEER1210"));
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
     cluster.await_equal(Duration::from_secs(60));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
+async fn token_list_names_a_peer_whose_token_cannot_be_relayed() {
+    let peers = peers_with_own_keys("padded");
+    let thief = thief(&peers.peer_key("lost"));
+    let via: Vec<String> = (0..15).map(|number| format!("made-up-{number}")).collect();
+    let record = json!({ "is_removed": false, "name": "hidden", "role": "admin", "author": "", "at": "", "via": via });
+    let request = Request::ShareAccess {
+        tokens: typed(json!({ hex256(b"peer_hidden"): record })),
+        seen: typed(json!({})),
+    };
+    thief.request(address(&peers, "two"), &request).await.unwrap();
+    let listed = peers.peer("one").json(&["token", "list"]).unwrap();
+    assert_eq!(listed["with_other_tokens"], json!(["two"]), "{listed}");
+    peers.peer("two").json(&["token", "remove", "hidden"]).unwrap();
+    assert!(peers.peer("one").json(&["token", "list"]).unwrap()["with_other_tokens"].is_null());
 }

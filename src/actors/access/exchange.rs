@@ -62,6 +62,16 @@ pub struct ExchangeResult {
     pub peers: usize,
     /// Names of the peers that did not respond, including peers that are down but have not left the cluster.
     pub silent: Vec<String>,
+    /// Names of the peers that accept tokens which this peer could not store.
+    pub with_other_tokens: Vec<String>,
+}
+
+/// The result of an exchange with one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exchanged {
+    NoResponse,
+    Everything,
+    NotAllTokens,
 }
 
 impl SharedAccess {
@@ -115,7 +125,7 @@ impl SharedAccess {
             }
             turn = turn.wrapping_add(1);
             let peer = differing[turn % differing.len()];
-            if stop.run_until_cancelled(self.exchange(&peer.destination())).await == Some(true) {
+            if stop.run_until_cancelled(self.exchange(&peer.destination())).await != Some(Exchanged::NoResponse) {
                 exchanged.insert(peer.id.clone(), (peer.access_root.clone(), root, Instant::now()));
             } else {
                 debug!(peer = %peer.id, "cannot synchronize tokens and the audit log");
@@ -133,17 +143,21 @@ impl SharedAccess {
             .filter(|peer| !peer.is_self && peer.state != MemberState::Left && !revoked.has_node(&peer.id));
         let asked = others.map(|peer| async {
             let name = find(&roster, &peer.id).map_or_else(|| peer.id.0.clone(), |member| member.name.clone());
-            (name, peer.is_neighbor() && self.exchange(&peer.destination()).await)
+            if !peer.is_neighbor() {
+                return (name, Exchanged::NoResponse);
+            }
+            (name, self.exchange(&peer.destination()).await)
         });
         let answers = join_all(asked).await;
-        let silent: Vec<String> = answers
-            .iter()
-            .filter(|(_, is_done)| !is_done)
-            .map(|(name, _)| name.clone())
-            .collect();
+        let names = |wanted| -> Vec<String> {
+            let found = answers.iter().filter(|(_, exchanged)| *exchanged == wanted);
+            found.map(|(name, _)| name.clone()).collect()
+        };
+        let silent = names(Exchanged::NoResponse);
         ExchangeResult {
             peers: 1 + answers.len() - silent.len(),
             silent,
+            with_other_tokens: names(Exchanged::NotAllTokens),
         }
     }
 
@@ -183,10 +197,12 @@ impl SharedAccess {
         }
     }
 
-    /// Synchronizes with one peer. Returns false if that peer did not respond.
-    async fn exchange(&self, address: &Destination) -> bool {
+    async fn exchange(&self, address: &Destination) -> Exchanged {
         // Revocations come first, so that a peer that has just started accepts no token of a peer that was revoked meanwhile.
-        self.exchange_revocations(address).await && self.exchange_tokens(address).await
+        if !self.exchange_revocations(address).await {
+            return Exchanged::NoResponse;
+        }
+        self.exchange_tokens(address).await
     }
 
     /// Sends a request, and returns the response together with the identity that the responding peer has proved.
@@ -219,15 +235,15 @@ impl SharedAccess {
         self.drop_revoked_tokens().await;
     }
 
-    async fn exchange_tokens(&self, address: &Destination) -> bool {
+    async fn exchange_tokens(&self, address: &Destination) -> Exchanged {
         let question = Request::ShareAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
         };
         let Some((Response::AccessShared { tokens, records }, sender, key)) = self.ask(address, &question).await else {
-            return false;
+            return Exchanged::NoResponse;
         };
-        self.merge_tokens(tokens.into_inner(), &sender, key.as_ref()).await;
+        self.merge_tokens((*tokens).clone(), &sender, key.as_ref()).await;
         self.outdated_until.send_replace(None);
         // To prevent forgery, accept a live peer's audit entries only from that peer itself. Entries relayed by another peer are
         // accepted only if their author is down, unknown or unreachable from here.
@@ -244,7 +260,14 @@ impl SharedAccess {
         if let Err(error) = self.audit.merge(records).await {
             warn!(%error, "cannot store audit log entries from another peer");
         }
-        true
+        if self
+            .tokens
+            .table()
+            .lacks_any_of(&tokens, &self.revocations.list(), self.me.wall_ms() / 1000)
+        {
+            return Exchanged::NotAllTokens;
+        }
+        Exchanged::Everything
     }
 
     async fn merge_tokens(&self, theirs: TokenTable, sender: &NodeId, key: Option<&Introducer>) {

@@ -96,6 +96,12 @@ impl PeerCommand for RevokePeer {
             .filter(|(name, token)| after.taints(&token.via) && !is_kept(name));
         let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
         let reinstated = &(&(&after.names() & &access.revocations.list().names()) - &before.names()) - &names;
+        // The exchange skips revoked nodes, but a member that is refused as a side effect has not confirmed anything.
+        let cut_off = view
+            .roster
+            .iter()
+            .filter(|member| after.has_node(&member.id) && !before.has_node(&member.id));
+        reached.silent.extend(cut_off.map(|member| member.name.clone()));
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),

@@ -144,8 +144,11 @@ impl PeerCommand for TokenCommand {
         let now = peer.wall_ms() / 1000;
         let (name, token) = match self.action {
             TokenAction::List => {
+                let reached = peer.access().exchange_with_all().await;
                 let table = tokens.table();
                 return Ok(TokensView {
+                    silent: reached.silent,
+                    with_other_tokens: reached.with_other_tokens,
                     tokens: table
                         .active()
                         .map(|(name, record)| TokenView::new(name, record, now))
@@ -185,6 +188,7 @@ impl PeerCommand for TokenCommand {
             removed: token.is_none().then(|| name.to_string()),
             token,
             silent: reached.silent,
+            with_other_tokens: reached.with_other_tokens,
         })
     }
 }
@@ -227,6 +231,9 @@ pub struct TokensView {
     /// Peers that did not answer; they learn of the change when they are back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// Peers that accept tokens which the answering peer could not store, and therefore cannot list or remove.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub with_other_tokens: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,10 +285,8 @@ impl TokensView {
         }
         text
     }
-}
 
-impl ResponseText for TokensView {
-    fn text(&self, width: u16) -> String {
+    fn body(&self, width: u16) -> String {
         if let Some(token) = &self.token {
             return format!("{token}\n{}", self.change_message());
         }
@@ -313,5 +318,18 @@ impl ResponseText for TokensView {
             self.tokens.iter().map(row),
             width,
         )
+    }
+}
+
+impl ResponseText for TokensView {
+    fn text(&self, width: u16) -> String {
+        let mut text = self.body(width);
+        if !self.with_other_tokens.is_empty() {
+            text.push_str(&format!(
+                "Warning: these peers accept tokens that this peer could not store: {}. Run `peer token list` there.\n",
+                self.with_other_tokens.join(", ")
+            ));
+        }
+        text
     }
 }

@@ -218,12 +218,17 @@ proptest! {
         peers[0].create_token("admin", ADMIN_TOKEN, Provenance::default());
         exchange(&mut peers, 0, 1);
         exchange(&mut peers, 1, 2);
+        let mut ever_refused = peers[revoker].revoked.names();
         for (number, (at, step)) in steps.into_iter().enumerate() {
             run(&mut peers, at, step, number);
+            ever_refused.extend(peers[revoker].revoked.names());
         }
 
         let via = peers[revoker].log_in(ADMIN_TOKEN).filter(|_| uses_token).unwrap_or_default();
         peers[revoker].revoked.revoke("response", label(STOLEN), &[], &via);
+        for name in HONEST {
+            prop_assert!(!peers[revoker].revoked.has_name(name) || ever_refused.contains(name), "the response cut off {}", name);
+        }
         for number in 0..SECRETS {
             prop_assert_eq!(peers[revoker].log_in(&secret(number)), None, "before any other peer has answered");
         }

@@ -45,6 +45,9 @@ struct Revocation {
     /// Whether the revocation is in force only because its lifting became void.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_reinstated: bool,
+    /// Whether the revocation was already lifted when it reached this peer, which has therefore never enforced it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    arrived_undone: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +86,7 @@ impl RevocationList {
             via: via.clone(),
             undone_via: Provenance::default(),
             is_reinstated: false,
+            arrived_undone: false,
         };
         self.insert(derived_id(random), revocation);
         self.evict();
@@ -121,6 +125,7 @@ impl RevocationList {
             }
             if !self.0.contains_key(&id) {
                 revocation.via = revocation.via.ending_with(sender);
+                revocation.arrived_undone = revocation.is_undone;
                 self.insert(id, revocation);
             }
         }
@@ -187,21 +192,24 @@ impl RevocationList {
         }
     }
 
-    /// Puts back into force the revocations that were lifted through a revoked peer.
+    /// Puts back into force the revocations that were lifted through a revoked peer, oldest first. An entry that such a peer
+    /// supplied as already lifted is dropped instead. It may have been planted to cut off an honest peer at this moment.
     fn reinstate(&mut self) {
         loop {
             let void = self
                 .0
                 .iter()
                 .filter(|(_, entry)| entry.is_undone && self.taints(&entry.undone_via));
-            let void: BTreeSet<Label> = void.map(|(id, _)| id.clone()).collect();
-            if void.is_empty() {
+            let Some((id, entry)) = void.min_by_key(|(_, entry)| entry.arrival) else {
                 return;
-            }
-            for (_, revocation) in self.0.iter_mut().filter(|(id, _)| void.contains(*id)) {
-                revocation.is_undone = false;
-                revocation.is_reinstated = true;
-                revocation.undone_via = Provenance::default();
+            };
+            let id = id.clone();
+            if entry.arrived_undone && self.taints(&entry.via) {
+                self.0.remove(&id);
+            } else if let Some(entry) = self.0.get_mut(&id) {
+                entry.is_undone = false;
+                entry.is_reinstated = true;
+                entry.undone_via = Provenance::default();
             }
         }
     }
@@ -277,6 +285,16 @@ mod tests {
         assert_eq!(list.without_reinstated().names(), ["relay".to_owned()].into());
         list.merge(lifted, &key("honest"));
         assert!(!list.has_name("bj-1"));
+    }
+
+    #[test]
+    fn planted_lifted_revocation_does_not_cut_off_an_honest_peer() {
+        let planted = json!({ "abc": { "is_undone": true, "name": "two", "nodes": ["n2"] } });
+        let mut list = RevocationList::default();
+        list.merge(serde_json::from_value(planted).expect("a list"), &key("thief"));
+        list.revoke("a", label("thief"), &[], &Provenance::default());
+        assert_eq!(list.names(), ["thief".to_owned()].into());
+        assert!(!list.has_node(&NodeId("n2".into())));
     }
 
     #[test]

@@ -235,6 +235,17 @@ impl TokenTable {
         arrived
     }
 
+    /// Returns whether `theirs` has a valid token that a merge has left out, for lack of room in the table or in its provenance.
+    pub fn lacks_any_of(&self, theirs: &Self, revoked: &RevocationList, now: u64) -> bool {
+        let is_valid = |record: &TokenRecord| {
+            !record.is_removed && !revoked.taints(&record.via) && record.expires_at.is_none_or(|end| now < end)
+        };
+        theirs
+            .0
+            .iter()
+            .any(|(digest, record)| is_valid(record) && !self.0.contains_key(digest))
+    }
+
     /// Merges a snapshot's tokens, skipping those whose names are already known here. Returns the names of the restored tokens.
     ///
     /// # Errors
