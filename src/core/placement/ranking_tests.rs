@@ -134,7 +134,7 @@ fn first_failing_rule_is_reported_for_each_peer() {
 
 #[test]
 fn unplaced_reason_lists_rule_for_each_peer() {
-    let mut roster = vec![member("a", "beijing"), member("b", "beijing"), member("c", "shanghai")];
+    let mut roster = vec![member("a", "beijing"), member("b", "beijing"), member("c", "beijing")];
     roster[2].state = MemberState::Dead;
     assert_eq!(
         rank(&spec("orders"), Task::Source, &roster).unplaced_reason(Task::Source),
