@@ -138,9 +138,11 @@ impl SharedAccess {
         let peers = self.me.membership().facts().borrow().clone();
         let roster = self.me.roster().borrow().clone();
         let revoked = self.revocations.list();
+        // A member whose node ID is revoked under another name is reported, because the operator does not expect it to be missing.
+        let is_revoked = |id: &NodeId| revoked.has_node(id) && revoked.has_name(&name_of(&roster, id));
         let others = peers
             .iter()
-            .filter(|peer| !peer.is_self && peer.state != MemberState::Left && !revoked.has_node(&peer.id));
+            .filter(|peer| !peer.is_self && peer.state != MemberState::Left && !is_revoked(&peer.id));
         let asked = others.map(|peer| async {
             let name = find(&roster, &peer.id).map_or_else(|| peer.id.0.clone(), |member| member.name.clone());
             if !peer.is_neighbor() {

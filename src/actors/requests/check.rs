@@ -227,11 +227,12 @@ async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Rea
         reached_by.source.push(reach(source));
         reached_by.target.push(reach(target));
     }
-    // Once a database's site is known, it is no fault that the peers of other sites cannot log in.
-    for results in [&mut reached_by.source, &mut reached_by.target] {
+    // Once a database's site is known, it is no fault that the ineligible peers of other sites cannot log in.
+    for (task, results) in [(Task::Source, &mut reached_by.source), (Task::Sink, &mut reached_by.target)] {
+        let ranking = rank(spec, task, &me.roster().borrow());
         let site = |one: &ProbeResult| find(roster, &one.peer).map(|member| &member.datacenter);
         let sites: Vec<_> = results.iter().filter(|one| one.fault.is_none()).map(site).collect();
-        results.retain(|one| sites.is_empty() || sites.contains(&site(one)));
+        results.retain(|one| sites.is_empty() || sites.contains(&site(one)) || ranking.rank_of(&one.peer).is_some());
     }
     reached_by
 }

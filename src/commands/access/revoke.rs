@@ -96,12 +96,6 @@ impl PeerCommand for RevokePeer {
             .filter(|(name, token)| after.taints(&token.via) && !is_kept(name));
         let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
         let reinstated = &(&(&after.names() & &access.revocations.list().names()) - &before.names()) - &names;
-        // The exchange skips revoked nodes, but a member that is refused as a side effect has not confirmed anything.
-        let cut_off = view
-            .roster
-            .iter()
-            .filter(|member| after.has_node(&member.id) && !before.has_node(&member.id));
-        reached.silent.extend(cut_off.map(|member| member.name.clone()));
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),
@@ -111,6 +105,7 @@ impl PeerCommand for RevokePeer {
             silent: reached.silent,
             removed_tokens,
             reinstated,
+            doubtful: access.revocations.list().doubtful_names(),
         })
     }
 }
@@ -175,6 +170,9 @@ pub struct RevocationView {
     /// Names of the peers that are revoked again, because their revocation had been lifted through the revoked peer.
     #[serde(default)]
     pub reinstated: BTreeSet<String>,
+    /// Names of the peers that are admitted, because both their revocation and its lifting came through a revoked peer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub doubtful: BTreeSet<String>,
 }
 
 impl ResponseText for RevocationView {
@@ -202,6 +200,13 @@ impl ResponseText for RevocationView {
             let _ = writeln!(
                 text,
                 "Revoked again, because the revocation was lifted through {name}: {peers}."
+            );
+        }
+        if !self.doubtful.is_empty() {
+            let peers = self.doubtful.iter().join(", ");
+            let _ = writeln!(
+                text,
+                "Warning: a revoked peer has both relayed and lifted the revocation of: {peers}. Revoke those that must stay out."
             );
         }
         if self.revoked {

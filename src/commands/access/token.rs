@@ -324,6 +324,12 @@ impl TokensView {
 impl ResponseText for TokensView {
     fn text(&self, width: u16) -> String {
         let mut text = self.body(width);
+        if self.token.is_none() && self.removed.is_none() && !self.silent.is_empty() {
+            text.push_str(&format!(
+                "not compared with the tokens of these peers, which do not answer: {}\n",
+                self.silent.join(", ")
+            ));
+        }
         if !self.with_other_tokens.is_empty() {
             text.push_str(&format!(
                 "Warning: these peers accept tokens that this peer could not store: {}. Run `peer token list` there.\n",

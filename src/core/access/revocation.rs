@@ -45,9 +45,6 @@ struct Revocation {
     /// Whether the revocation is in force only because its lifting became void.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_reinstated: bool,
-    /// Whether the revocation was already lifted when it reached this peer, which has therefore never enforced it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    arrived_undone: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +83,6 @@ impl RevocationList {
             via: via.clone(),
             undone_via: Provenance::default(),
             is_reinstated: false,
-            arrived_undone: false,
         };
         self.insert(derived_id(random), revocation);
         self.evict();
@@ -99,6 +95,7 @@ impl RevocationList {
         for id in ids.map(|(id, _)| id.clone()).collect_vec() {
             self.lift(&id, via.clone());
         }
+        self.reinstate();
     }
 
     /// Merges a list that `sender` has supplied.
@@ -123,10 +120,15 @@ impl RevocationList {
                 revocation.undone_via = via.clone();
                 lifted.push((id.clone(), via));
             }
-            if !self.0.contains_key(&id) {
-                revocation.via = revocation.via.ending_with(sender);
-                revocation.arrived_undone = revocation.is_undone;
-                self.insert(id, revocation);
+            revocation.via = revocation.via.ending_with(sender);
+            revocation.is_reinstated = false;
+            match self.0.get(&id) {
+                None => self.insert(id, revocation),
+                // A copy that has not passed through a revoked peer shows that the revocation is genuine.
+                Some(known) if self.taints(&known.via) && !self.taints(&revocation.via) => {
+                    self.0.entry(id).and_modify(|known| known.via = revocation.via);
+                }
+                Some(_) => {}
             }
         }
         self.evict();
@@ -141,9 +143,23 @@ impl RevocationList {
         self.active().any(|revocation| revocation.name.as_str() == name)
     }
 
-    /// Whether this node is refused, whatever key it has.
+    /// Whether this node is refused, whatever key it has. The node IDs in an entry that came through a revoked peer key are ignored,
+    /// because its holder could have listed those of honest members under any name.
     pub fn has_node(&self, node: &NodeId) -> bool {
-        self.active().any(|revocation| revocation.nodes.0.contains(node.0.as_str()))
+        let is_revoked_key =
+            |introducer: &Introducer| matches!(introducer, Introducer::Key(name) if self.has_name(name.as_str()));
+        let mut naming = self.active().filter(|entry| entry.nodes.0.contains(node.0.as_str()));
+        naming.any(|entry| !entry.via.introducers().iter().any(is_revoked_key))
+    }
+
+    /// Returns the peers that are admitted although their revocation was lifted through a revoked peer. The revocation came
+    /// through such a peer too, so only an operator knows whether it was genuine.
+    pub fn doubtful_names(&self) -> BTreeSet<String> {
+        let lifted = self.0.values().filter(|entry| self.has_void_lifting(entry));
+        lifted
+            .map(|entry| entry.name.to_string())
+            .filter(|name| !self.has_name(name))
+            .collect()
     }
 
     /// Returns the list without the reinstated revocations. Another peer may still vouch for their lifting, so the peers that they
@@ -192,26 +208,27 @@ impl RevocationList {
         }
     }
 
-    /// Puts back into force the revocations that were lifted through a revoked peer, oldest first. An entry that such a peer
-    /// supplied as already lifted is dropped instead. It may have been planted to cut off an honest peer at this moment.
+    /// Puts back into force the revocations that were lifted through a revoked peer, oldest first. An entry that itself came through
+    /// a revoked peer stays lifted, because it may have been planted to cut off an honest peer at this moment.
     fn reinstate(&mut self) {
         loop {
-            let void = self
+            let genuine = self
                 .0
                 .iter()
-                .filter(|(_, entry)| entry.is_undone && self.taints(&entry.undone_via));
-            let Some((id, entry)) = void.min_by_key(|(_, entry)| entry.arrival) else {
+                .filter(|(_, entry)| self.has_void_lifting(entry) && !self.taints(&entry.via));
+            let Some((id, _)) = genuine.min_by_key(|(_, entry)| entry.arrival) else {
                 return;
             };
-            let id = id.clone();
-            if entry.arrived_undone && self.taints(&entry.via) {
-                self.0.remove(&id);
-            } else if let Some(entry) = self.0.get_mut(&id) {
+            self.0.entry(id.clone()).and_modify(|entry| {
                 entry.is_undone = false;
                 entry.is_reinstated = true;
                 entry.undone_via = Provenance::default();
-            }
+            });
         }
+    }
+
+    fn has_void_lifting(&self, entry: &Revocation) -> bool {
+        entry.is_undone && self.taints(&entry.undone_via)
     }
 
     /// Shrinks an overfull list at the expense of whoever filled it. An entry's weight is the number of evictable entries that
@@ -288,13 +305,30 @@ mod tests {
     }
 
     #[test]
-    fn planted_lifted_revocation_does_not_cut_off_an_honest_peer() {
-        let planted = json!({ "abc": { "is_undone": true, "name": "two", "nodes": ["n2"] } });
+    fn planted_entries_do_not_cut_off_an_honest_peer() {
+        let entry = |is_undone, name| json!({ "is_undone": is_undone, "name": name, "nodes": ["n2"] });
         let mut list = RevocationList::default();
-        list.merge(serde_json::from_value(planted).expect("a list"), &key("thief"));
+        for planted in [
+            json!({ "lifted": entry(true, "two"), "later": entry(false, "two"), "disguised": entry(false, "thief-2") }),
+            json!({ "later": entry(true, "two") }),
+        ] {
+            list.merge(serde_json::from_value(planted).expect("a list"), &key("thief"));
+        }
         list.revoke("a", label("thief"), &[], &Provenance::default());
-        assert_eq!(list.names(), ["thief".to_owned()].into());
-        assert!(!list.has_node(&NodeId("n2".into())));
+        assert!(!list.has_name("two") && !list.has_node(&NodeId("n2".into())));
+        assert_eq!(list.doubtful_names(), ["two".to_owned()].into());
+    }
+
+    #[test]
+    fn honest_copy_restores_a_revocation_that_the_thief_relayed_and_lifted() {
+        let mut lifted = revoked("a");
+        lifted.undo(&label("bj-1"), &Provenance::default());
+        let mut list = RevocationList::default();
+        list.merge(lifted, &key("thief"));
+        list.revoke("b", label("thief"), &[], &Provenance::default());
+        assert!(!list.has_name("bj-1"));
+        list.merge(revoked("a"), &key("honest"));
+        assert!(list.has_name("bj-1"));
     }
 
     #[test]

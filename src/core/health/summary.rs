@@ -110,9 +110,7 @@ impl<'a> JobSummary<'a> {
         let has_no_peer = |placed: JobRankings| placed.sink.eligible.is_empty() || placed.source.eligible.is_empty();
         match &self.brief {
             Some(brief) if self.claim.is_some() => match brief.phase {
-                SinkPhase::Starting if self.placed().is_some_and(|placed| placed.source.eligible.is_empty()) => {
-                    JobPhase::Unplaced
-                }
+                SinkPhase::Starting if self.lacks_source_peer() => JobPhase::Unplaced,
                 SinkPhase::Starting => JobPhase::Starting,
                 SinkPhase::Copying => JobPhase::Copying,
                 // The spec asks for tables that the target does not have yet.
@@ -123,6 +121,12 @@ impl<'a> JobSummary<'a> {
             None if self.placed().is_none_or(has_no_peer) => JobPhase::Unplaced,
             _ => JobPhase::Starting,
         }
+    }
+
+    /// Whether no live peer runs the source task, and none is eligible to.
+    fn lacks_source_peer(&self) -> bool {
+        let running = self.claim.and_then(|claim| find(self.roster, claim.source.as_ref()?));
+        running.is_none_or(|peer| !peer.is_live()) && self.placed().is_some_and(|placed| placed.source.eligible.is_empty())
     }
 
     /// Whether the local peer owns the job.
