@@ -501,7 +501,7 @@ fn purge_in_the_old_cluster_leaves_adopted_progress_alone() {
     cluster.await_applied();
     old.any().json(&["purge", &cluster.job.name, "--yes"]).unwrap();
     until("the old cluster has looked", LIMIT, || {
-        old.any().log().contains("no saved progress for this cluster").then_some(())
+        old.any().log().contains("belongs to another job, and is kept").then_some(())
     });
     cluster.insert_rows(1, 3);
     cluster.await_consumer_equal();

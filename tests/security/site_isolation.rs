@@ -261,7 +261,8 @@ fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
     let cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
     let (before, schema) = (cluster.peers.any().peak_mib(), cluster.expand("schema = \"{}\""));
     for (name, words) in [
-        (format!("'/{}/'", r"\w".repeat(125_000)), "longer than"),
+        (format!("'/{}/'", r"\w".repeat(125_000)), "too many character classes"),
+        (format!("'/{}/'", "a".repeat(250_000)), "longer than"),
         ("\"a\\nDROP DATABASE b; --\"".to_owned(), "control character"),
     ] {
         let file = cluster.edited_file(&[(&schema, &format!("schema = {name}")), ("job_", "other_")]);
