@@ -97,6 +97,7 @@ impl PeerCommand for RevokePeer {
         let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
         let reinstated = &(&(&after.names() & &access.revocations.list().names()) - &before.names()) - &names;
         reached.silent.retain(|name| *name != self.peer);
+        names.retain(|name| *name != self.peer && !self.undo);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),
             name: self.peer,
@@ -105,6 +106,7 @@ impl PeerCommand for RevokePeer {
             silent: reached.silent,
             removed_tokens,
             reinstated,
+            other_keys: names,
             doubtful: access.revocations.list().doubtful_names(),
         })
     }
@@ -170,7 +172,10 @@ pub struct RevocationView {
     /// Names of the peers that are revoked again, because their revocation had been lifted through the revoked peer.
     #[serde(default)]
     pub reinstated: BTreeSet<String>,
-    /// Names of the peers that are admitted, because both their revocation and its lifting came through a revoked peer.
+    /// Names in the other keys that were revoked, because their peers appeared under the revoked name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_keys: BTreeSet<String>,
+    /// Names of the peers whose revocation is not fully in force, because it came through a revoked peer.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub doubtful: BTreeSet<String>,
 }
@@ -202,11 +207,20 @@ impl ResponseText for RevocationView {
                 "Revoked again, because the revocation was lifted through {name}: {peers}."
             );
         }
+        if !self.other_keys.is_empty() {
+            let keys = self.other_keys.iter().join(", ");
+            let _ = writeln!(
+                text,
+                "Warning: also revoked these keys, whose peers appeared under the name {name}: {keys}. If one of those machines is \
+                 safe, readmit it with --undo."
+            );
+        }
         if !self.doubtful.is_empty() {
             let peers = self.doubtful.iter().join(", ");
             let _ = writeln!(
                 text,
-                "Warning: a revoked peer has both relayed and lifted the revocation of: {peers}. Revoke those that must stay out."
+                "Warning: the revocations of these peers came through a revoked peer, and are not fully in force: {peers}. Revoke \
+                 those that must stay out again."
             );
         }
         if self.revoked {

@@ -86,7 +86,7 @@ impl RevocationList {
         };
         self.insert(derived_id(random), revocation);
         self.evict();
-        self.reinstate();
+        self.reinstate(&BTreeSet::new());
     }
 
     /// Lifts all revocations of the named peer that this list contains. `via` is the provenance of the caller.
@@ -95,12 +95,13 @@ impl RevocationList {
         for id in ids.map(|(id, _)| id.clone()).collect_vec() {
             self.lift(&id, via.clone());
         }
-        self.reinstate();
+        self.reinstate(&BTreeSet::new());
     }
 
     /// Merges a list that `sender` has supplied.
     pub fn merge(&mut self, theirs: Self, sender: &Provenance) {
         let mut lifted = Vec::new();
+        let mut enforced = BTreeSet::new();
         let oldest_first = theirs.0.into_iter().sorted_by_key(|(_, revocation)| revocation.arrival);
         for (mut id, mut revocation) in oldest_first.take(2 * REVOCATIONS_MAX) {
             // An entry never changes its subject. Otherwise, a member could replace a revocation by reusing its id.
@@ -119,6 +120,8 @@ impl RevocationList {
                 };
                 revocation.undone_via = via.clone();
                 lifted.push((id.clone(), via));
+            } else {
+                enforced.insert(id.clone());
             }
             revocation.via = revocation.via.ending_with(sender);
             revocation.is_reinstated = false;
@@ -132,7 +135,7 @@ impl RevocationList {
             }
         }
         self.evict();
-        self.reinstate();
+        self.reinstate(&enforced);
         for (id, via) in lifted {
             self.lift(&id, via);
         }
@@ -146,20 +149,24 @@ impl RevocationList {
     /// Whether this node is refused, whatever key it has. The node IDs in an entry that came through a revoked peer key are ignored,
     /// because its holder could have listed those of honest members under any name.
     pub fn has_node(&self, node: &NodeId) -> bool {
-        let is_revoked_key =
-            |introducer: &Introducer| matches!(introducer, Introducer::Key(name) if self.has_name(name.as_str()));
-        let mut naming = self.active().filter(|entry| entry.nodes.0.contains(node.0.as_str()));
-        naming.any(|entry| !entry.via.introducers().iter().any(is_revoked_key))
+        self.refuses_node(&node.0)
     }
 
-    /// Returns the peers that are admitted although their revocation was lifted through a revoked peer. The revocation came
-    /// through such a peer too, so only an operator knows whether it was genuine.
+    /// Returns the peers whose revocation is not fully in force, because it came through a revoked peer and may be forged. Either
+    /// its lifting came through such a peer too, or its node IDs are ignored. Only an operator knows whether it was genuine.
     pub fn doubtful_names(&self) -> BTreeSet<String> {
-        let lifted = self.0.values().filter(|entry| self.has_void_lifting(entry));
-        lifted
-            .map(|entry| entry.name.to_string())
-            .filter(|name| !self.has_name(name))
-            .collect()
+        let lifted = self
+            .0
+            .values()
+            .filter(|entry| self.has_void_lifting(entry) && !self.has_name(entry.name.as_str()));
+        let is_confirmed = |name: &Label| {
+            self.active()
+                .any(|entry| entry.name == *name && !self.has_revoked_key(&entry.via))
+        };
+        let unconfirmed = self
+            .active()
+            .filter(|entry| !entry.nodes.0.is_empty() && !is_confirmed(&entry.name));
+        lifted.chain(unconfirmed).map(|entry| entry.name.to_string()).collect()
     }
 
     /// Returns the list without the reinstated revocations. Another peer may still vouch for their lifting, so the peers that they
@@ -173,7 +180,10 @@ impl RevocationList {
 
     /// Whether a record with this provenance has passed through a revoked peer.
     pub fn taints(&self, provenance: &Provenance) -> bool {
-        self.active().any(|revocation| revocation.names_any(provenance))
+        provenance.introducers().iter().any(|introducer| match introducer {
+            Introducer::Key(name) => self.has_name(name.as_str()),
+            Introducer::Node(id) => self.refuses_node(id.as_str()),
+        })
     }
 
     pub fn names(&self) -> BTreeSet<String> {
@@ -188,6 +198,16 @@ impl RevocationList {
     pub fn root_hash(&self) -> String {
         let shared = self.0.iter().map(|(id, entry)| (id, &entry.name, entry.is_undone));
         hex256(&serde_json::to_vec(&shared.collect_vec()).expect("texts and flags serialize"))
+    }
+
+    fn refuses_node(&self, id: &str) -> bool {
+        self.active()
+            .any(|entry| entry.nodes.0.contains(id) && !self.has_revoked_key(&entry.via))
+    }
+
+    fn has_revoked_key(&self, provenance: &Provenance) -> bool {
+        let is_revoked = |introducer: &Introducer| matches!(introducer, Introducer::Key(name) if self.has_name(name.as_str()));
+        provenance.introducers().iter().any(is_revoked)
     }
 
     fn active(&self) -> impl Iterator<Item = &Revocation> {
@@ -209,13 +229,12 @@ impl RevocationList {
     }
 
     /// Puts back into force the revocations that were lifted through a revoked peer, oldest first. An entry that itself came through
-    /// a revoked peer stays lifted, because it may have been planted to cut off an honest peer at this moment.
-    fn reinstate(&mut self) {
+    /// a revoked peer may have been planted to cut off an honest peer at this moment. It stays lifted, unless it is among those that
+    /// another peer has `enforced`.
+    fn reinstate(&mut self, enforced: &BTreeSet<Label>) {
         loop {
-            let genuine = self
-                .0
-                .iter()
-                .filter(|(_, entry)| self.has_void_lifting(entry) && !self.taints(&entry.via));
+            let void = self.0.iter().filter(|(_, entry)| self.has_void_lifting(entry));
+            let genuine = void.filter(|(id, entry)| enforced.contains(*id) || !self.taints(&entry.via));
             let Some((id, _)) = genuine.min_by_key(|(_, entry)| entry.arrival) else {
                 return;
             };
@@ -316,7 +335,8 @@ mod tests {
         }
         list.revoke("a", label("thief"), &[], &Provenance::default());
         assert!(!list.has_name("two") && !list.has_node(&NodeId("n2".into())));
-        assert_eq!(list.doubtful_names(), ["two".to_owned()].into());
+        assert!(!list.taints(&Introducer::Node(label("n2")).into()));
+        assert_eq!(list.doubtful_names(), ["thief-2".to_owned(), "two".to_owned()].into());
     }
 
     #[test]
@@ -329,6 +349,22 @@ mod tests {
         assert!(!list.has_name("bj-1"));
         list.merge(revoked("a"), &key("honest"));
         assert!(list.has_name("bj-1"));
+    }
+
+    #[test]
+    fn revocation_made_on_the_stolen_peer_and_lifted_on_one_peer_is_restored_by_the_others() {
+        let mut enforcing = RevocationList::default();
+        enforcing.merge(revoked("a"), &key("thief"));
+        let mut attacked = enforcing.clone();
+        attacked.undo(&label("bj-1"), &key("thief"));
+        enforcing.revoke("b", label("thief"), &[], &Provenance::default());
+        attacked.merge(enforcing.clone(), &key("honest"));
+        assert!(attacked.has_name("bj-1"));
+        assert_eq!(
+            enforcing.doubtful_names(),
+            ["bj-1".to_owned()].into(),
+            "its node ID is ignored"
+        );
     }
 
     #[test]
