@@ -226,3 +226,31 @@ async fn token_list_names_a_peer_whose_token_cannot_be_relayed() {
     peers.peer("two").json(&["token", "remove", "hidden"]).unwrap();
     assert!(peers.peer("one").json(&["token", "list"]).unwrap()["with_other_tokens"].is_null());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
+async fn peer_that_evicts_a_revocation_does_not_confirm_it() {
+    let peers = peers_with_own_keys("evicting");
+    let thief = thief(&peers.peer_key("lost"));
+    let record = json!({ "is_removed": false, "name": "admin", "role": "admin", "author": "", "at": "" });
+    let token = format!("peer_{}", "0".repeat(64));
+    let request = Request::ShareAccess {
+        tokens: typed(json!({ hex256(token.as_bytes()): record })),
+        seen: typed(json!({})),
+    };
+    thief.request(address(&peers, "one"), &request).await.unwrap();
+    // The provenance of these entries is too long to be relayed, so only the list of `two` is full.
+    let padding: Vec<String> = (0..15).map(|number| format!("made-up-{number}")).collect();
+    let entry = json!({ "is_undone": true, "name": "junk", "nodes": [], "undone_via": padding });
+    let flood = (0..256).map(|number| (format!("flood-{number}"), entry.clone()));
+    let list = typed(Value::Object(flood.collect()));
+    thief
+        .request(address(&peers, "two"), &Request::ShareRevocations { list })
+        .await
+        .unwrap();
+
+    let answer = with_token(peers.peer("one"), &token, &["node", "revoke", "lost", "--force"]).unwrap();
+    assert_eq!(answer["silent"], json!(["two"]), "{answer}");
+    peers.peer("two").json(&["node", "revoke", "lost", "--force"]).unwrap();
+    assert_refused(&thief, address(&peers, "two")).await;
+}

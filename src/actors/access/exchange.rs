@@ -4,7 +4,7 @@
 //! started the exchange also fetches the audit entries that it lacks. A command that changes a token contacts all peers
 //! immediately, so the token is valid everywhere when the command returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -125,7 +125,10 @@ impl SharedAccess {
             }
             turn = turn.wrapping_add(1);
             let peer = differing[turn % differing.len()];
-            if stop.run_until_cancelled(self.exchange(&peer.destination())).await != Some(Exchanged::NoResponse) {
+            let result = stop
+                .run_until_cancelled(self.exchange(&peer.destination(), &BTreeSet::new()))
+                .await;
+            if result != Some(Exchanged::NoResponse) {
                 exchanged.insert(peer.id.clone(), (peer.access_root.clone(), root, Instant::now()));
             } else {
                 debug!(peer = %peer.id, "cannot synchronize tokens and the audit log");
@@ -135,6 +138,12 @@ impl SharedAccess {
 
     /// Exchanges tokens and revocations with every peer that has neither left nor been revoked.
     pub async fn exchange_with_all(&self) -> ExchangeResult {
+        self.confirm_revoked(&BTreeSet::new()).await
+    }
+
+    /// Like `exchange_with_all`, but a peer counts as silent unless its own list then refuses all of `expected`. A full list may have
+    /// evicted an entry that it has just received.
+    pub async fn confirm_revoked(&self, expected: &BTreeSet<String>) -> ExchangeResult {
         let peers = self.me.membership().facts().borrow().clone();
         let roster = self.me.roster().borrow().clone();
         let revoked = self.revocations.list();
@@ -148,7 +157,7 @@ impl SharedAccess {
             if !peer.is_neighbor() {
                 return (name, Exchanged::NoResponse);
             }
-            (name, self.exchange(&peer.destination()).await)
+            (name, self.exchange(&peer.destination(), expected).await)
         });
         let answers = join_all(asked).await;
         let names = |wanted| -> Vec<String> {
@@ -199,9 +208,9 @@ impl SharedAccess {
         }
     }
 
-    async fn exchange(&self, address: &Destination) -> Exchanged {
+    async fn exchange(&self, address: &Destination, expected: &BTreeSet<String>) -> Exchanged {
         // Revocations come first, so that a peer that has just started accepts no token of a peer that was revoked meanwhile.
-        if !self.exchange_revocations(address).await {
+        if !self.exchange_revocations(address, expected).await {
             return Exchanged::NoResponse;
         }
         self.exchange_tokens(address).await
@@ -218,15 +227,16 @@ impl SharedAccess {
         timeout(RESPONSE_TIMEOUT, asked).await.ok()?
     }
 
-    /// Exchanges revocations with one peer. Returns whether that peer now has all of this peer's revocations.
-    async fn exchange_revocations(&self, address: &Destination) -> bool {
+    /// Exchanges revocations with one peer. Returns whether that peer responded, and now refuses the `expected` names.
+    async fn exchange_revocations(&self, address: &Destination, expected: &BTreeSet<String>) -> bool {
         let list = Json::new(self.revocations.list());
         let Some((Response::RevocationsShared { list }, _, key)) = self.ask(address, &Request::ShareRevocations { list }).await
         else {
             return false;
         };
+        let is_confirmed = expected.iter().all(|name| list.has_name(name));
         self.merge_revocations(list.into_inner(), key.as_ref()).await;
-        true
+        is_confirmed
     }
 
     async fn merge_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) {

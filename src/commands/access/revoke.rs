@@ -78,7 +78,10 @@ impl PeerCommand for RevokePeer {
         let stored = stored.await;
         let after = access.revocations.list();
         access.drop_revoked_tokens().await;
-        let mut reached = access.exchange_with_all().await;
+        if self.undo {
+            names.clear();
+        }
+        let mut reached = access.confirm_revoked(&names).await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         if !self.undo && !after.has_name(&self.peer) {
             return Err(CommandError::local(
@@ -97,7 +100,7 @@ impl PeerCommand for RevokePeer {
         let removed_tokens = removed.map(|(name, _)| name.to_owned()).collect();
         let reinstated = &(&(&after.names() & &access.revocations.list().names()) - &before.names()) - &names;
         reached.silent.retain(|name| *name != self.peer);
-        names.retain(|name| *name != self.peer && !self.undo);
+        names.remove(&self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),
             name: self.peer,
@@ -191,8 +194,8 @@ impl ResponseText for RevocationView {
         if !self.silent.is_empty() {
             let _ = writeln!(
                 text,
-                "Warning: not confirmed by {}. A peer that is down is updated when it returns; a peer whose version lacks \
-                 revocations ignores the change.",
+                "Warning: not confirmed by {}. A peer that is down is updated when it returns. If the peer is running, repeat the \
+                 command on its machine, without a token.",
                 self.silent.join(", ")
             );
         }
@@ -212,7 +215,7 @@ impl ResponseText for RevocationView {
             let _ = writeln!(
                 text,
                 "Warning: also revoked these keys, whose peers appeared under the name {name}: {keys}. If one of those machines is \
-                 safe, readmit it with --undo."
+                 safe, readmit it with --undo, and start it with an empty data_dir."
             );
         }
         if !self.doubtful.is_empty() {

@@ -153,7 +153,8 @@ impl RevocationList {
     }
 
     /// Returns the peers whose revocation is not fully in force, because it came through a revoked peer and may be forged. Either
-    /// its lifting came through such a peer too, or its node IDs are ignored. Only an operator knows whether it was genuine.
+    /// its lifting came through such a peer too, or its node IDs are ignored and other peers may have evicted it.
+    /// Only an operator knows whether it was genuine.
     pub fn doubtful_names(&self) -> BTreeSet<String> {
         let lifted = self
             .0
@@ -163,9 +164,7 @@ impl RevocationList {
             self.active()
                 .any(|entry| entry.name == *name && !self.has_revoked_key(&entry.via))
         };
-        let unconfirmed = self
-            .active()
-            .filter(|entry| !entry.nodes.0.is_empty() && !is_confirmed(&entry.name));
+        let unconfirmed = self.active().filter(|entry| !is_confirmed(&entry.name));
         lifted.chain(unconfirmed).map(|entry| entry.name.to_string()).collect()
     }
 
