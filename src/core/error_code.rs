@@ -267,6 +267,7 @@ error_codes! {
     GeneratedColumnFails = 2047,
     PlainColumnsNeedFullRows = 2048,
     IncompleteCascade = 2049,
+    DefinitionTranslated = 2050,
 
     // Topologies, failover and cut-over
     InvisibleTables = 2061,

@@ -35,6 +35,7 @@ pub(crate) mod printable;
 pub(crate) mod record_admission;
 pub mod redactable;
 pub mod row;
+pub mod schema;
 pub mod scope;
 pub mod secret_inventory;
 pub(crate) mod size;

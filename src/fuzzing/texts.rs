@@ -6,64 +6,98 @@ use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::check::grants::JobGrants;
 use crate::core::ddl::scope::ReplicatedNames;
-use crate::core::ddl::{confinement, interpreter, rewrite, statement};
+use crate::core::ddl::statement;
 use crate::core::filter::parse;
 use crate::core::job::merge::{effective, merge};
 use crate::core::job::operations::{self, Actor};
 use crate::core::job::record::HoldKind;
 use crate::core::label::Label;
 use crate::core::record_admission::admit;
-use crate::core::sql::token::ParseMode;
+use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::translate::for_target;
+use crate::core::schema::{StatementContext, TableDefinition};
 use crate::core::stream::schema_change::DdlSession;
-use crate::core::table::schema::TableName;
-use crate::core::table::{definition, difference};
+use crate::core::table::schema::{TableName, TableSchema};
 
 /// Parses the input as a statement and as a row filter, with varying SQL modes and character sets, because these change how
 /// quotes and escapes are parsed.
 pub(super) fn ddl(data: &[u8]) {
     let Some((&mode, text)) = data.split_first() else { return };
     // ANSI_QUOTES is 4, NO_BACKSLASH_ESCAPES 0x10_0000; utf8mb4 is 45, gbk 28, sjis 13, latin1 8, binary 63.
-    let reading = ParseMode {
+    let session = DdlSession {
         sql_mode: u64::from(mode & 1) * 4 + u64::from(mode & 2) * 0x8_0000,
-        client_collation: [45, 28, 13, 8, 63, 255, 0, 33][usize::from(mode >> 2) % 8],
+        collations: Some([[45, 28, 13, 8, 63, 255, 0, 33][usize::from(mode >> 2) % 8]; 3]),
+        default_schema: "s".into(),
+        ..DdlSession::default()
     };
-    let _ = statement::read(text, reading, "s");
-    let _ = confinement::confined(text, reading, "s", 80_400);
-    let _ = (
-        rewrite::column_changes(text, reading),
-        rewrite::self_contained(text, reading, Some("latin1_bin")),
-    );
+    let _ = statement::read(text, &session);
     let _ = ReplicatedNames::new(&[TableName::new("s", "t")]).touched_by(text, "s");
     let _ = parse::parse(&String::from_utf8_lossy(text));
 }
 
-/// Parses the input as the output of `SHOW CREATE TABLE`, optionally followed by `|` and an `ALTER TABLE` statement for that
-/// table.
+/// Parses the input as a table definition, optionally followed by `|` and a statement that alters the table, in each dialect. Printing
+/// what was accepted must never give text that parses as a table with other columns.
 pub(super) fn definition(data: &[u8]) {
+    const SERVERS: [ServerVersion; 3] = [
+        ServerVersion::mysql(50_744),
+        ServerVersion::mysql(90_700),
+        ServerVersion::mariadb(110_809),
+    ];
     let text = String::from_utf8_lossy(data);
-    let (sql, alter) = text.split_once('|').unwrap_or((&text, ""));
-    let _ = (
-        definition::constraints(sql),
-        definition::parents(sql),
-        definition::cascading_keys(sql),
-        definition::plain_indexes(sql),
-    );
-    let _ = (
-        definition::as_innodb(sql),
-        definition::without_counter(sql),
-        definition::without_foreign_keys(sql),
-        definition::labels(sql),
-    );
-    let _ = (
-        definition::dependent_expressions(sql, &["at"]),
-        definition::literal_default(sql, "e"),
-        definition::with_plain_columns(sql, &["g".into()]),
-    );
-    let _ = (difference::is_same(sql, sql), difference::clauses(sql, sql, &[]));
-    let session = DdlSession::default();
-    let collation = "utf8mb4_0900_ai_ci";
-    if let Ok(table) = interpreter::created(&TableName::new("s", "t"), sql.as_bytes(), &session, collation) {
-        let _ = interpreter::altered(&table, alter.as_bytes(), &session, collation);
+    let (create, alter) = text.split_once('|').unwrap_or((&text, ""));
+    let name = &TableName::new("s", "t");
+    for server in SERVERS {
+        let session = &DdlSession {
+            server,
+            sql_mode: data.len() as u64 % 8,
+            ..DdlSession::default()
+        };
+        let context = StatementContext {
+            text: create.as_bytes(),
+            session,
+            table: name,
+            schema_collation: &SqlCollation::default(),
+            current_indexes: &[],
+        };
+        let parsed = TableDefinition::create(context).or_else(|_| TableDefinition::from_server(create, "s", server.family));
+        let Ok(before) = parsed else { continue };
+        let altered = before.alter(StatementContext {
+            text: alter.as_bytes(),
+            ..context
+        });
+        let (after, intent) = altered.unwrap_or_else(|_| (before.clone(), ChangeIntent::default()));
+        let _ = TableSchema::defined(name.clone(), after.clone());
+        for target in SERVERS {
+            let circumstances = Circumstances {
+                session,
+                target,
+                is_by_tool: data.len().is_multiple_of(2),
+                has_all_rows: true,
+                plain_columns: &unportable_columns(&after, target),
+                omitted_columns: &[],
+            };
+            let _ = row_risk(
+                TableChange {
+                    before: &before,
+                    after: &after,
+                    intent: &intent,
+                },
+                circumstances,
+            );
+            let [before, after] = [&before, &after].map(|table| for_target(table, "t", target).table);
+            let change = TableChange {
+                before: &before,
+                after: &after,
+                intent: &intent,
+            };
+            let _ = (change.statement(name, &before, target), change.unmet(&before));
+            let printed = after.create_statement(name);
+            let parsed = TableDefinition::parse(&printed, "s").map(|table| table.columns.len());
+            assert!(parsed.is_err() || parsed == Ok(after.columns.len()), "{printed}");
+        }
     }
 }
 

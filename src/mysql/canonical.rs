@@ -7,6 +7,7 @@
 use mysql_async::Value;
 
 use crate::core::json::scalar_order::PARTS_MARK;
+use crate::core::json::stored_text::VERBATIM;
 use crate::core::json::text::{self, OPAQUE_CODE, TYPE_CODES};
 use crate::core::row::change::{Key, Row};
 use crate::core::row::decimal;
@@ -32,6 +33,8 @@ const SESSION_SETTINGS: [&str; 8] = [
 /// Size above which the value types of a JSON document are collected in two passes. A single pass takes quadratic time (one
 /// second for 200,000 scalars on MySQL 9.7.4, four seconds for twice as many), but is faster below 64 KiB.
 const LARGE_BYTES: u32 = 64 << 10;
+/// Selected in place of a document's value types if the server stores JSON as text.
+const NO_TYPES: &str = "text";
 
 /// Offset that is added to a packed DATETIME value so that stored values compare correctly as bytes. `TIME_OFFSET` does the same
 /// for the seconds of a TIME.
@@ -65,14 +68,29 @@ pub async fn prepare(session: &mut Session) -> Result<(), Error> {
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON
 /// column. The query must not give the table an alias. For many rows, `select_rows` is faster.
 pub fn select_list(table: &TableSchema, flavor: Flavor) -> String {
+    select_only(table, flavor, |at| !is_skipped(table, at))
+}
+
+/// Like `select_list`, but selects NULL for generated columns that are not needed to find or write the row on the target.
+pub(crate) fn select_written(table: &TableSchema, flavor: Flavor) -> String {
+    select_only(table, flavor, |at| {
+        let column = &table.columns[at];
+        let is_key = table.key.as_ref().is_some_and(|key| key.columns.contains(&at));
+        !column.is_generated || is_key || table.is_plain(&column.name)
+    })
+}
+
+fn select_only(table: &TableSchema, flavor: Flavor, is_wanted: impl Fn(usize) -> bool) -> String {
     let types = |document: &str| {
-        if flavor.has_json_table() {
+        if !flavor.has_json_type() {
+            format!("'{NO_TYPES}'")
+        } else if flavor.has_json_table() {
             types_of_any_size(document)
         } else {
             type_codes_by_index(&scalars(document))
         }
     };
-    expressions(table, flavor, types).join(", ")
+    expressions(table, flavor, types, is_wanted).join(", ")
 }
 
 /// Returns `SELECT select_list rest`, where `rest` begins with FROM and has no LIMIT.
@@ -81,7 +99,8 @@ pub(crate) fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> St
         return format!("SELECT {} {rest}", select_list(table, flavor));
     }
     // The LIMIT makes the server materialise the rows, so that it collects each document's scalars only once.
-    let (inner, outer): (Vec<String>, Vec<String>) = (expressions(table, flavor, scalars).into_iter().enumerate())
+    let expressions = expressions(table, flavor, scalars, |at| !is_skipped(table, at));
+    let (inner, outer): (Vec<String>, Vec<String>) = (expressions.into_iter().enumerate())
         .map(|(at, expression)| {
             let name = format!("peer_rows.c{at}");
             (
@@ -102,14 +121,15 @@ pub(crate) fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> St
     )
 }
 
-fn expressions(table: &TableSchema, flavor: Flavor, types_of: impl Fn(&str) -> String) -> Vec<String> {
+fn expressions(
+    table: &TableSchema,
+    flavor: Flavor,
+    types_of: impl Fn(&str) -> String,
+    is_wanted: impl Fn(usize) -> bool,
+) -> Vec<String> {
     let columns = || table.columns.iter().enumerate();
     let unless_skipped = |at: usize, expression: String| {
-        if is_skipped(table, at) {
-            "NULL".to_owned()
-        } else {
-            expression
-        }
+        if is_wanted(at) { expression } else { "NULL".to_owned() }
     };
     let json = columns().filter(|(_, column)| column.kind == ColumnKind::Json);
     let types = json.map(|(at, column)| unless_skipped(at, types_of(&quote::column(&table.name, &column.name))));
@@ -293,7 +313,7 @@ fn type_mismatch(column: &Column, value: &Value, expected: &'static str) -> Cano
     }
 }
 
-/// Appends a document as JSONB.
+/// Appends a document as JSONB, or verbatim if the server stores it as text.
 fn encode_json(text: &Value, types: &Value, out: &mut Vec<u8>) -> Result<(), &'static str> {
     let types = match types {
         Value::Bytes(types) => types.as_slice(),
@@ -301,6 +321,11 @@ fn encode_json(text: &Value, types: &Value, out: &mut Vec<u8>) -> Result<(), &'s
         _ => &[],
     };
     let Value::Bytes(text) = text else { return Err("bytes") };
+    if types == NO_TYPES.as_bytes() {
+        out.push(VERBATIM);
+        out.extend_from_slice(text);
+        return Ok(());
+    }
     let tree = text::parse(text, types).map_err(|_| "a JSON document whose text matches the types of its values")?;
     out.extend_from_slice(&tree.encode());
     Ok(())

@@ -184,7 +184,7 @@ pub enum Error {
         gtid: String,
         statement: Redactable,
         table: String,
-        /// The table's current definition on the target.
+        /// How the target's table differs from `expected`.
         found: String,
         /// The definition that the statement produces.
         expected: String,
@@ -401,7 +401,7 @@ impl Error {
                 expected,
             } => {
                 let outcome = redactable!(
-                    ", was started, but table {table} on the target matches neither the old nor the new definition: found {}, \
+                    ", was started, but table {table} on the target matches neither the old nor the new definition: {}; \
                      expected {}",
                     Redactable::sensitive(found),
                     Redactable::sensitive(expected)

@@ -10,6 +10,9 @@ use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::{quote, server_message};
 
+/// Errors that the expression of a generated column raises for an unsuitable value.
+pub(super) const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140, 3141, 3156, 3751];
+
 /// End of a sentence that tells the operator how to get the correct fingerprint of a certificate.
 pub(crate) const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the server's data directory";
@@ -17,6 +20,10 @@ pub(crate) const PRINT_FINGERPRINT: &str =
 /// The fix of last resort: copy everything again. The tables are dropped, because their definitions may have changed too.
 pub(crate) const COPY_AGAIN: &str =
     "copy the tables again: run `peer purge JOB`, and submit the job with existing_table = \"drop\" under [sink]";
+
+/// The fix for a generated column whose values the job needs but the source does not log.
+pub(crate) const GENERATE_OR_OMIT: &str = "create the table on the target yourself, with an equivalent expression for the generated column, \
+    or omit the column from `columns` in the table's [[tables]] entry";
 
 impl Error {
     pub fn fix(&self) -> Redactable {
@@ -241,13 +248,9 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
         1054 => format!("restore column `{named}` of {table} on the target"),
         1048 | 1364 => format!("make column `{named}` of {table} nullable on the target, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("change column `{named}` of {table} on the target to the same type as on the source"),
-        1292 | 1365 | 1366 | 1411 | 1690 | 3140 | 3141 | 3156 | 3751 => match server_message::column(message) {
+        _ if NOT_COMPUTABLE.contains(&code) => match server_message::column(message) {
             Some(column) => plain(column),
-            None => plain("…").replacen(
-                "to = ",
-                "the server cannot compute a generated column for this row. Specify that column in the following setting: to = ",
-                1,
-            ),
+            None => format!("the target cannot compute a generated column for this row. For that column, {}", plain("…")),
         },
         1419 => "SET PERSIST log_bin_trust_function_creators = ON -- on the target".into(),
         1436 => "start the target with thread_stack = 1M or more".into(),

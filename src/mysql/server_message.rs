@@ -5,12 +5,6 @@ pub(super) fn is_duplicate_replica(message: &str) -> bool {
     message.contains("same server_uuid/server_id")
 }
 
-/// Extracts the index name from errors 1061, 1091 and 1176: "Duplicate key name 'name'", "Can't DROP 'name'; check …", "Key
-/// 'name' doesn't exist …".
-pub(super) fn index_name(message: &str) -> Option<&str> {
-    Some(message.split_once(" '")?.1.split_once('\'')?.0)
-}
-
 /// Extracts the first quoted name, which is the column in errors such as 1048, 1054 and 1406.
 pub(super) fn first_quoted(message: &str) -> Option<&str> {
     message.split('\'').nth(1).filter(|name| !name.is_empty())

@@ -582,7 +582,7 @@ mod tests {
         let kind = ColumnKind::BIGINT_UNSIGNED;
         TableSchema {
             has_secondary_unique: true,
-            create_sql: "CREATE TABLE …".into(),
+            definition: crate::core::table::schema::parsed("CREATE TABLE `t` (`é` int)"),
             ..TableSchema::new(TableName::new("shop", "o`\"rders"), vec![Column::new("id", kind)], 1)
         }
     }
@@ -615,7 +615,7 @@ mod tests {
             schema_collation: Some("latin1_bin".into()),
             has_unlogged_cascades: true,
             ghost_rows: Some(7),
-            indexes: Some(vec!["PRIMARY".into()]),
+            intent: Default::default(),
         }))
     }
 
@@ -759,7 +759,7 @@ mod tests {
     /// `REFERENCE=write` creates the golden file, but never replaces it (docs/reference/stability.md).
     #[test]
     fn every_kind_of_item_has_its_golden_bytes() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1/batch.bin");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3/batch.bin");
         let bytes = encoded(&every_item(), Compression::None);
         if std::env::var("REFERENCE").as_deref() == Ok("write") && !path.exists() {
             std::fs::write(&path, &bytes).expect("the golden file is writable");

@@ -379,7 +379,12 @@ async fn keyless_row_without_an_exact_match_counts_as_missing() {
     let fixture = TargetFixture::new("keyless").await;
     let table = TableSchema {
         key: None,
-        create_sql: "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL\n) ENGINE=InnoDB".into(),
+        definition: peer::core::schema::TableDefinition::parse(
+            "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL\n) ENGINE=InnoDB",
+            "",
+        )
+        .unwrap()
+        .into(),
         ..fixture.table()
     };
     let mut target = fixture.started_with("a", table.clone(), &[]).await;

@@ -161,7 +161,7 @@ async fn table_definition_is_independent_of_sql_mode() {
         .await
         .expect("sets");
     let tables = inspect::tables(&mut session, std::slice::from_ref(&fixture.table.name)).await;
-    assert_eq!(tables.expect("a table")[0].create_sql, fixture.table.create_sql);
+    assert_eq!(tables.expect("a table")[0].definition, fixture.table.definition);
 }
 
 /// The values of a key column come in the order of its index; Rust must find each below the next.

@@ -440,3 +440,18 @@ fn missing_table_is_replicated_once_it_is_created() {
     cluster.await_same_schema(LIMIT);
     cluster.await_rows(servers().target, "1a");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn copy_fills_and_reports_an_unportable_generated_column() {
+    let source = servers::start_series("mariadb-11", "plain-old", &[]);
+    let user = CopyUser::between("plain", source, servers::start_series("8.4", "plain-new", &[]));
+    user.cluster.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, j TEXT, v VARCHAR(9) AS (JSON_VALUE(j, '$[0]')) STORED)",
+        "INSERT INTO {}.t (id, j) VALUES (1, '[true]')",
+    ]);
+    let (code, text) = user.copy(&[]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("`v`") && text.contains("ordinary"), "{text}");
+    assert_eq!(user.cluster.text(&user.target, "SELECT v FROM {}.t"), "1");
+}

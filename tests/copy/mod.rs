@@ -4,6 +4,7 @@ mod canonical_rows;
 mod command;
 mod deferred_indexes;
 mod definitions;
+mod generated_columns;
 mod load_data;
 mod parallel_chunks;
 mod protocol;

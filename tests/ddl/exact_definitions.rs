@@ -59,8 +59,8 @@ fn read_only_account_gets_the_real_labels_or_an_error() {
         let settings = "SELECT CONCAT_WS(' ', @@sql_mode, @@time_zone, @@character_set_results, @@collation_connection)";
         let before = cluster.runtime.block_on(session.first::<String>(settings)).unwrap();
         let labels = "enum('a','😀')";
-        match cluster.runtime.block_on(inspect::create_sql(&mut session, &name)) {
-            Ok(sql) => assert!(sql.unwrap().contains(labels)),
+        match cluster.runtime.block_on(inspect::definition(&mut session, &name)) {
+            Ok(sql) => assert!(sql.unwrap().show(&name).contains(labels)),
             Err(error) => {
                 assert!(cluster.runtime.block_on(server.is_before_9()), "{error}");
                 assert!(error.fix().to_string().contains("CREATE TEMPORARY TABLES"), "{error}");
@@ -68,10 +68,10 @@ fn read_only_account_gets_the_real_labels_or_an_error() {
         }
         cluster.run(&server, &["INSERT INTO {}.t (e, s) VALUES (2, 7)"]);
         cluster.runtime.block_on(async {
-            let sql = inspect::create_sql(&mut session, &name).await.unwrap().unwrap();
+            let sql = inspect::definition(&mut session, &name).await.unwrap().unwrap().show(&name);
             assert!(sql.contains(labels) && sql.contains("set('x','👍','🐬')"), "{sql}");
             let missing = TableName::new(&name.schema, "missing");
-            assert_eq!(inspect::create_sql(&mut session, &missing).await.unwrap(), None);
+            assert_eq!(inspect::definition(&mut session, &missing).await.unwrap(), None);
             assert_eq!(session.first::<String>(settings).await.unwrap(), before);
             let tables = inspect::tables(&mut session, std::slice::from_ref(&name)).await.unwrap();
             let members = vec!["a".to_owned(), "😀".to_owned()];

@@ -1,9 +1,10 @@
 //! Schema changes.
 
+mod corpus;
 mod crash_recovery;
 mod exact_definitions;
-mod interpreter;
 mod mapped_tables;
+mod older_target;
 mod online_tools;
 mod session_settings;
 mod shards;

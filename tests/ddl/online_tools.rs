@@ -315,6 +315,33 @@ fn p2_online_change_that_drops_rows_keeps_the_table_readable() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p1_row_that_an_online_change_omits_is_removed_despite_a_pause() {
+    let cluster = TestCluster::streaming("onlinepause", &["t"]);
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')",
+        "CREATE TABLE {}._t_new LIKE {}.t",
+        "ALTER TABLE {}._t_new ADD a INT",
+        "CREATE TRIGGER {}.pt_osc_t_ins AFTER INSERT ON {}.t FOR EACH ROW REPLACE INTO {}.`_t_new` (id, v) VALUES (NEW.id, NEW.v)",
+        // As with `--where 'id > 1'`.
+        "INSERT LOW_PRIORITY IGNORE INTO {}._t_new (id, v) SELECT id, v FROM {}.t WHERE id > 1 AND id <= 2 LOCK IN SHARE MODE",
+        "INSERT INTO {}.t VALUES (5, 'e')",
+    ]);
+    cluster.await_caught_up(&["t"]);
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.job_command("resume");
+    cluster.await_state("streaming");
+    cluster.on_source(&[
+        "INSERT LOW_PRIORITY IGNORE INTO {}._t_new (id, v) SELECT id, v FROM {}.t WHERE id > 2 LOCK IN SHARE MODE",
+        "RENAME TABLE {}.t TO {}._t_old, {}._t_new TO {}.t",
+        "DROP TABLE {}._t_old",
+    ]);
+    cluster.await_rows(servers().target, "2b,3c,4d,5e");
+    cluster.await_same_schema(LIMIT);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p1_archive_keeps_its_rows_through_online_changes_and_a_resync() {
     let mut cluster = TestCluster::builder("onlinearchive").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);

@@ -6,7 +6,6 @@ use crate::support;
 
 use std::time::Duration;
 
-use peer::core::ddl::rewrite::NEWLY_RESERVED;
 use support::cluster::TestCluster;
 use support::servers::servers;
 
@@ -141,12 +140,7 @@ fn p1_identifier_reserved_only_on_the_target_is_accepted() {
     let cluster = streaming("words", &["CREATE TABLE {}.t (id INT PRIMARY KEY)"]);
     let words = |server| -> Vec<String> { serde_json::from_str(&cluster.text(server, reserved)).unwrap() };
     let (here, there) = (words(&cluster.source), words(&servers().target));
-    let unknown: Vec<&String> = there
-        .iter()
-        .filter(|word| !here.contains(word) && !NEWLY_RESERVED.contains(&word.as_str()))
-        .collect();
-    assert!(unknown.is_empty(), "words that `NEWLY_RESERVED` lacks: {unknown:?}");
-    for word in NEWLY_RESERVED.iter().filter(|word| !here.contains(&(**word).to_owned())) {
+    for word in there.iter().filter(|word| !here.contains(word)) {
         cluster.on_source(&[
             &format!("ALTER TABLE {{}}.t ADD {word} INT"),
             &format!("CREATE INDEX by_{word} ON {{}}.t ({word})"),

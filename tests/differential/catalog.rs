@@ -4,6 +4,7 @@ use crate::differential::trial::Trial;
 
 #[derive(Clone, Debug)]
 pub struct Column {
+    /// As a statement spells it: quoted only if necessary.
     pub name: String,
     /// Such as `varchar(20)`.
     pub data_type: String,
@@ -14,6 +15,16 @@ pub struct Column {
 impl Column {
     pub fn is_integer(&self) -> bool {
         self.data_type.ends_with("int")
+    }
+
+    /// MariaDB prints JSON as a text type with a check.
+    pub fn is_json(&self) -> bool {
+        self.data_type == "json" || self.definition.contains("json_valid(")
+    }
+
+    /// Whether the column was created for a foreign key. Such names are `r` and a number.
+    pub fn is_reference(&self) -> bool {
+        self.name.strip_prefix('r').is_some_and(|rest| rest.parse::<u64>().is_ok())
     }
 
     pub fn is_generated(&self) -> bool {
@@ -70,16 +81,20 @@ impl Table {
     }
 
     fn parse_line(&mut self, line: &str) {
-        let names: Vec<_> = line.split('`').skip(1).step_by(2).map(str::to_owned).collect();
-        match line.split(' ').collect::<Vec<_>>()[..] {
-            [name, data_type, ..] if name.starts_with('`') => self.columns.push(Column {
+        let names: Vec<_> = line.split('`').skip(1).step_by(2).map(spelled).collect();
+        if let Some((_, definition)) = line.strip_prefix('`').and_then(|rest| rest.split_once("` ")) {
+            let data_type = definition.split(' ').next().unwrap();
+            self.columns.push(Column {
                 name: names[0].clone(),
                 // MySQL 5.7 and MariaDB print a display width.
                 data_type: data_type
                     .split_once("int(")
                     .map_or(data_type.to_owned(), |(size, _)| format!("{size}int")),
-                definition: line[name.len() + 1..].to_owned(),
-            }),
+                definition: definition.to_owned(),
+            });
+            return;
+        }
+        match line.split(' ').collect::<Vec<_>>()[..] {
             ["PRIMARY", ..] => self.primary_key = names,
             ["KEY", ..] => self.indexes.push(names[0].clone()),
             ["UNIQUE", ..] => {
@@ -111,12 +126,20 @@ impl Table {
     }
 
     /// The column that statements select rows by: the first of the primary key, or else `id`, or else the first of the table.
+    ///
+    /// A primary key whose name starts with `k` is not a number, and is therefore not used.
     pub fn key(&self) -> &Column {
-        let name = self.primary_key.first().map_or("id", String::as_str);
+        let first = self.primary_key.first().filter(|name| !name.starts_with('k'));
+        let name = first.map_or("id", String::as_str);
         self.columns
             .iter()
             .find(|column| column.name == name)
             .unwrap_or(&self.columns[0])
+    }
+
+    /// Whether the primary key begins with `key()`.
+    pub fn has_numeric_primary_key(&self) -> bool {
+        self.primary_key.first() == Some(&self.key().name)
     }
 
     pub fn writable_columns(&self) -> impl Iterator<Item = &Column> {
@@ -129,6 +152,16 @@ impl Table {
 
     pub fn foreign_key_on(&self, column: &str) -> Option<&ForeignKey> {
         self.foreign_keys.iter().find(|key| key.column == column)
+    }
+}
+
+/// Quotes a name unless it is a word or the placeholder of a schema.
+fn spelled(name: &str) -> String {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "_{}".contains(c));
+    if is_plain && !name.starts_with(|c: char| c.is_ascii_digit()) {
+        name.to_owned()
+    } else {
+        format!("`{name}`")
     }
 }
 

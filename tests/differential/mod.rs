@@ -1,4 +1,7 @@
-//! The differential tester of promise P11: a job and a native replica follow the same random migration, and must end up identical.
+//! The differential tester of promise P11: a job follows a random migration, and its target must end up equal to the source.
+//!
+//! The source is the oracle for rows and outlines. Full definitions are compared with the source's if both servers are of one series,
+//! and with those of a native replica if there is one. Finally, `peer verify` must confirm the result.
 //!
 //! `scripts/differential` lists the environment variables, and `script` describes the format of the files in `cases/`.
 
@@ -6,23 +9,25 @@ mod catalog;
 mod consumer;
 mod contents;
 mod generator;
+mod mediawiki;
+mod outline;
+mod pairs;
 mod replica;
 mod script;
 mod session;
 mod shrink;
 mod trial;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use script::Script;
 use trial::{Verdict, Worker};
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p11_mysql_target_equals_a_native_replica() {
+fn p11_mysql_target_matches_the_source() {
     run_seeds(false, 12);
 }
 
@@ -35,36 +40,44 @@ fn p11_kafka_consumer_matches_the_source() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p11_recorded_cases_still_pass() {
-    let path = std::env::var_os("DIFFERENTIAL_CASE");
-    let path = path.map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/cases"),
-        PathBuf::from,
-    );
-    let mut files = match std::fs::read_dir(&path) {
-        Ok(entries) => entries.map(|entry| entry.unwrap().path()).collect(),
-        Err(_) => vec![path],
+    run_cases(&std::env::var_os("DIFFERENTIAL_CASE").map_or_else(cases_folder, PathBuf::from));
+}
+
+fn cases_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/cases")
+}
+
+/// Replays one script, or those that are directly in a folder.
+fn run_cases(path: &Path) {
+    let mut files = match std::fs::read_dir(path) {
+        Ok(entries) => entries
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_file())
+            .collect(),
+        Err(_) => vec![path.to_owned()],
     };
     files.sort();
-    let verdicts = in_parallel(files.into_iter(), |worker, file| {
+    let failures = in_parallel(files.into_iter(), |worker, file| {
         let script = Script::parse(&std::fs::read_to_string(&file).unwrap());
         let (accepted, verdict) = worker.replay(&script);
-        let name = file.file_name().unwrap().display();
-        let verdict = match script.steps.iter().find(|step| !accepted.steps.contains(step)) {
-            Some(step) if verdict == Verdict::Equal => Verdict::NoOracle(format!("the source refused {step}")),
-            _ => verdict,
-        };
+        let name = file.file_name().unwrap().display().to_string();
+        if let Some(step) = script.steps.iter().find(|step| !accepted.steps.contains(step)) {
+            println!("{name}: INVALID: the source refused {step}");
+            return Some(name);
+        }
         println!("{name}: {verdict}");
         if setting("SHRINK", 0) == 1 {
-            print_shrunk(worker, &name.to_string(), &accepted, &verdict);
+            print_shrunk(worker, &name, &accepted, &verdict);
         }
-        verdict
+        (verdict != Verdict::Equal).then_some(name)
     });
-    assert!(verdicts.iter().all(|verdict| *verdict == Verdict::Equal), "some cases failed");
+    let failures: Vec<_> = failures.into_iter().flatten().collect();
+    assert!(failures.is_empty(), "these cases failed: {failures:?}");
 }
 
 fn run_seeds(kafka: bool, default_count: u64) {
     let (from, count, start) = (setting("FROM", 1), setting("SEEDS", default_count), Instant::now());
-    let results = in_parallel(from..from + count, |worker, seed| {
+    let mut results = in_parallel(from..from + count, |worker, seed| {
         let start = Instant::now();
         let mut trial = worker.begin(generator::options(seed, kafka));
         generator::generate(seed, &mut trial);
@@ -78,28 +91,51 @@ fn run_seeds(kafka: bool, default_count: u64) {
         if setting("SHRINK", 1) == 1 {
             print_shrunk(worker, &format!("seed {seed}"), &script, &verdict);
         }
-        (statements, verdict)
+        SeedResult {
+            seed,
+            statements,
+            verdict,
+        }
     });
-    let mut failures = BTreeMap::<_, u64>::new();
-    for kind in results.iter().filter_map(|(_, verdict)| verdict.failure_kind()) {
-        *failures.entry(kind).or_default() += 1;
-    }
-    let statements = results.iter().map(|(statements, _)| *statements);
-    let no_oracle = results.iter().filter(|(_, verdict)| matches!(verdict, Verdict::NoOracle(_)));
-    println!(
-        "summary: {count} seeds from {from} in {:.0?}, {} accepted statements (at least {} per seed), {} without an oracle, {} failed {failures:?}",
-        start.elapsed(),
-        statements.clone().sum::<usize>(),
-        statements.min().unwrap_or(0),
-        no_oracle.count(),
-        failures.values().sum::<u64>(),
+    results.sort_by_key(|result| result.seed);
+    print_summary(&results, start.elapsed());
+    assert!(
+        results.iter().all(|result| result.verdict == Verdict::Equal),
+        "some seeds failed"
     );
-    assert!(failures.is_empty(), "some seeds failed");
+}
+
+struct SeedResult {
+    seed: u64,
+    statements: usize,
+    verdict: Verdict,
+}
+
+/// `scripts/differential` and `scripts/matrix` read these lines.
+fn print_summary(results: &[SeedResult], elapsed: Duration) {
+    let count = |is_counted: fn(&Verdict) -> bool| results.iter().filter(|result| is_counted(&result.verdict)).count();
+    println!(
+        "summary: {} seeds, {} equal, {} differences, {} false alarms, {} stops, {} hangs ({} statements in {elapsed:.0?})",
+        results.len(),
+        count(|verdict| matches!(verdict, Verdict::Equal)),
+        count(|verdict| matches!(verdict, Verdict::Difference(_))),
+        count(|verdict| matches!(verdict, Verdict::FalseAlarm(_))),
+        count(|verdict| matches!(verdict, Verdict::Stop { .. })),
+        count(|verdict| matches!(verdict, Verdict::Hang(_))),
+        results.iter().map(|result| result.statements).sum::<usize>(),
+    );
+    for result in results.iter().filter(|result| result.verdict != Verdict::Equal) {
+        let reason = result.verdict.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        println!("failed: seed {}: {reason:.600}", result.seed);
+    }
 }
 
 fn print_shrunk(worker: &mut Worker, name: &str, script: &Script, verdict: &Verdict) {
     // Every reproduction of a hang would take the full timeout.
-    if matches!(verdict, Verdict::Difference(_) | Verdict::Stop { .. }) {
+    if matches!(
+        verdict,
+        Verdict::Difference(_) | Verdict::FalseAlarm(_) | Verdict::Stop { .. }
+    ) {
         let (script, verdict) = shrink::shrink(worker, script, verdict, setting("SHRINK_RUNS", 60));
         println!("-- {name}, shrunk: {}\n{script}", verdict.to_string().replace('\n', "\n-- "));
     }

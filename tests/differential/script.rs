@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! -- A comment.
-//! @option renamed          also `kafka` and `two-schemas`
+//! @option renamed          also `kafka`, `two-schemas`, and `may-refuse` (the job may be refused when it is submitted)
 //! CREATE TABLE t (…);      one statement per line; `{a}` is the default schema, and `{b}` the second schema
 //! BEGIN;
 //!   DELETE FROM t;         an indented statement continues the step, which is shrunk as a unit
@@ -22,6 +22,8 @@ pub struct Options {
     /// The job gives the schemas different names on the target.
     pub renamed: bool,
     pub two_schemas: bool,
+    /// The target may be unable to give the same rows, so a refusal of the submission is a correct result too.
+    pub may_refuse: bool,
 }
 
 impl Options {
@@ -62,6 +64,7 @@ impl Script {
                 ("@option kafka", _) => script.options.kafka = true,
                 ("@option renamed", _) => script.options.renamed = true,
                 ("@option two-schemas", _) => script.options.two_schemas = true,
+                ("@option may-refuse", _) => script.options.may_refuse = true,
                 (line, _) if line.starts_with('@') => script.steps.push(Step::Job(Event::parse(line))),
                 (line, Some(Step::Sql(statements))) if line.starts_with(' ') => statements.push(sql),
                 _ => script.steps.push(Step::Sql(vec![sql])),
@@ -118,6 +121,7 @@ impl Display for Script {
             ("kafka", self.options.kafka),
             ("renamed", self.options.renamed),
             ("two-schemas", self.options.two_schemas),
+            ("may-refuse", self.options.may_refuse),
         ];
         for (name, _) in options.iter().filter(|(_, is_set)| *is_set) {
             writeln!(f, "@option {name}")?;

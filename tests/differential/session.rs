@@ -1,7 +1,7 @@
 //! The tester's own servers, and blocking sessions on them.
 
 use std::str::Utf8Chunk;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
@@ -10,8 +10,21 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::support::servers::{self, Dialect, Role, Server};
 
-pub static SOURCE: LazyLock<Server> = LazyLock::new(|| start(Role::Source, None, "source"));
-pub static TARGET: LazyLock<Server> = LazyLock::new(|| start(Role::Target, None, "target"));
+pub static SOURCE: LazyLock<Server> = LazyLock::new(|| start(Role::Source, PAIR.get().map(|pair| pair.0), "source"));
+pub static TARGET: LazyLock<Server> = LazyLock::new(|| start(Role::Target, PAIR.get().map(|pair| pair.1), "target"));
+
+static PAIR: OnceLock<(&str, &str)> = OnceLock::new();
+
+/// A named time zone with the daylight saving time of 2024. The test servers have no time zone tables.
+const BERLIN: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); \
+    INSERT INTO mysql.time_zone_name VALUES ('Europe/Berlin', 1); \
+    INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 3600, 0, 'CET'), (1, 1, 7200, 1, 'CEST'); \
+    INSERT INTO mysql.time_zone_transition VALUES (1, 1711846800, 1), (1, 1729990800, 0)";
+
+/// Chooses the series of the two servers instead of `PEER_TEST_SERVERS`. It must precede their first use.
+pub fn use_pair(source: &'static str, target: &'static str) {
+    PAIR.set((source, target)).expect("each test runs in its own process");
+}
 
 /// Starts a server that spends as little CPU time as possible on durability. `series` replaces that of the role.
 pub fn start(role: Role, series: Option<&str>, name: &str) -> Server {
@@ -35,7 +48,9 @@ pub fn start(role: Role, series: Option<&str>, name: &str) -> Server {
         Some(series) => servers::start_series_as(series, role, name, &flags),
         None => servers::start_as(role, name, &flags),
     };
-    Session::open(server).run("SET sql_log_bin = 0; /*!80021 ALTER INSTANCE DISABLE INNODB REDO_LOG */");
+    let mut session = Session::open(server);
+    session.run("SET sql_log_bin = 0; /*!80021 ALTER INSTANCE DISABLE INNODB REDO_LOG */");
+    session.run(BERLIN);
     server
 }
 
@@ -65,10 +80,6 @@ impl Session {
         self.runtime.block_on(self.server.executed())
     }
 
-    pub fn log_end(&self) -> (String, u64) {
-        self.runtime.block_on(self.server.log_end())
-    }
-
     pub fn try_run(&mut self, sql: &[u8]) -> mysql_async::Result<()> {
         self.runtime.block_on(self.conn.as_mut().unwrap().query_drop(sql))
     }
@@ -83,6 +94,14 @@ impl Session {
             .into_iter()
             .map(|row| row.unwrap().into_iter().map(text).collect())
             .collect())
+    }
+
+    /// Returns the rows of a result with `N` columns. NULL becomes an empty string.
+    pub fn records<const N: usize>(&mut self, sql: &str) -> Vec<[String; N]> {
+        let rows = self.try_rows(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        rows.into_iter()
+            .map(|mut row| std::array::from_fn(|at| row[at].take().unwrap_or_default()))
+            .collect()
     }
 
     /// Returns the first column of a result, without NULLs.

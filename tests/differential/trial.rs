@@ -16,25 +16,19 @@ use crate::differential::session::{SOURCE, Session, TARGET};
 use crate::differential::setting;
 use crate::support::broker::Broker;
 use crate::support::peers::PeerGroup;
-use crate::support::servers::Dialect;
 use crate::support::{accounts, guard};
 
 static BROKER: LazyLock<Broker> = LazyLock::new(Broker::shared);
-
-/// Errors by which MySQL 8 refuses what MariaDB or MySQL 5.7 accepts, in any spelling: a check that compares a number's text with a
-/// string in a table of another collation, a generated column that refers to an AUTO_INCREMENT column, and renaming a column of the
-/// partitioning function.
-const TARGET_LIMITS: [u16; 3] = [1267, 3109, 3855];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Equal,
-    /// The native replica stopped, or differs from the source. Or the target is of another dialect, and lacks a feature.
-    NoOracle(String),
     /// The job reports that it has caught up, but the target differs.
     Difference(String),
+    /// The target is equal, but `peer verify` does not confirm it.
+    FalseAlarm(String),
     /// The job was refused, failed, or paused itself.
     Stop {
         code: String,
@@ -47,7 +41,8 @@ impl Verdict {
     /// Failures of the same kind are counted together, and shrinking preserves the kind.
     pub fn failure_kind(&self) -> Option<String> {
         match self {
-            Self::Equal | Self::NoOracle(_) => None,
+            Self::Equal => None,
+            Self::FalseAlarm(_) => Some("false alarm".to_owned()),
             Self::Difference(text) => Some(format!("silent difference in {}", text.split([' ', ':']).next().unwrap())),
             Self::Stop { code, .. } => Some(format!("stop {code}")),
             Self::Hang(_) => Some("hang".to_owned()),
@@ -75,7 +70,7 @@ impl Display for Verdict {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Equal => write!(f, "equal"),
-            Self::NoOracle(text) => write!(f, "no oracle: {text}"),
+            Self::FalseAlarm(text) => write!(f, "FALSE ALARM: {text}"),
             Self::Difference(text) => write!(f, "SILENT DIFFERENCE in {text}"),
             Self::Stop { code, text } => write!(f, "STOP {code}: {text}"),
             Self::Hang(text) => write!(f, "HANG: {text}"),
@@ -150,7 +145,7 @@ pub struct Trial<'a> {
     is_latin1: bool,
     is_submitted: bool,
     is_paused: bool,
-    /// After a failure, events are only recorded. The statements still run, because the replica may stop too.
+    /// After a failure, events are only recorded. The statements still run, so that a seed always gives the same script.
     failure: Option<Verdict>,
 }
 
@@ -372,35 +367,47 @@ impl Trial<'_> {
         for event in [Event::Submit, Event::Resume] {
             self.failure = self.failure.take().or_else(|| self.perform(&event).err());
         }
+        if self.script.options.may_refuse && !self.is_submitted {
+            return Ok(());
+        }
+        self.failure.take().map_or(Ok(()), Err)?;
         if self.script.options.kafka {
             return self.await_no_difference(Self::consumer_difference);
         }
-        let (expected, schemas) = (self.replica_contents()?, self.schemas(true));
+        let schemas = self.schemas(false);
+        let source = Contents::read(self.reader(), &schemas);
+        let replica = self.replica_contents(&source);
+        let definitions = if SOURCE.series() == TARGET.series() {
+            Some(&source)
+        } else {
+            replica.as_ref()
+        };
         let mut target = Session::open(*TARGET);
-        let is_translated = target.dialect() != self.reader().dialect();
-        let (is_mariadb, has_zoned_column) = (
-            self.reader().dialect() == Dialect::MariaDb,
-            self.script.to_string().contains("DATE AS (DATE("),
-        );
-        let is_limit = |text: &str| TARGET_LIMITS.iter().any(|code| text.contains(&format!("error {code}")));
-        match self.await_no_difference(|_| expected.difference(&Contents::read(&mut target, &schemas))) {
-            Err(Verdict::Stop { text, .. }) if is_translated && is_limit(&text) => {
-                Err(Verdict::NoOracle(format!("the target cannot do it: {text}")))
-            }
-            // MariaDB does not always log the values from which a job learns the time zone (docs/reference/servers.md).
-            Err(Verdict::Stop { text, .. })
-                if is_mariadb && text.contains("without the generated column") && has_zoned_column =>
-            {
-                Err(Verdict::NoOracle(format!("a documented limit: {text}")))
-            }
-            verdict => verdict,
+        self.await_no_difference(|trial| {
+            let actual = Contents::read(&mut target, &trial.schemas(true));
+            source
+                .difference(&actual)
+                .or_else(|| definitions?.definition_difference(&actual))
+        })?;
+        self.verify()
+    }
+
+    /// Runs `peer verify` on a target that is known to be equal.
+    fn verify(&self) -> Result<(), Verdict> {
+        let output = self.worker.peers.any().cli(&["verify", &self.job, "--limit", "2"]);
+        if output.status.success() {
+            return Ok(());
         }
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let is_relevant = |line: &&str| !(line.is_empty() || line.starts_with("TABLE ") || line.ends_with("  equal"));
+        Err(Verdict::FalseAlarm(
+            text.lines().filter(is_relevant).collect::<Vec<_>>().join("\n"),
+        ))
     }
 
     /// A status report can predate a resync, and a broker shows a transaction shortly after its commit. A difference therefore
     /// counts only if it persists while the job confirms two more transactions.
     fn await_no_difference(&mut self, mut difference: impl FnMut(&mut Self) -> Option<String>) -> Result<(), Verdict> {
-        self.failure.take().map_or(Ok(()), Err)?;
         let mut confirmations = 0;
         loop {
             self.await_caught_up()?;
@@ -413,17 +420,20 @@ impl Trial<'_> {
         }
     }
 
-    /// Fails unless the replica is equal to the source.
-    fn replica_contents(&mut self) -> Result<Contents, Verdict> {
-        let (schemas, mut replica) = (self.schemas(false), Session::open(*REPLICA));
-        if let Some(error) = replica::catch_up(&mut replica, &self.worker.source, &format!("{}_", self.job)) {
-            return Err(Verdict::NoOracle(format!("the replica stopped{error}")));
+    /// Returns `None` if this pair has no replica, or if the replica has not reproduced the source's tables.
+    fn replica_contents(&self, source: &Contents) -> Option<Contents> {
+        if !replica::is_oracle() {
+            return None;
         }
-        let contents = Contents::read(&mut replica, &schemas);
-        match Contents::read(self.reader(), &schemas).difference(&contents) {
-            Some(difference) => Err(Verdict::NoOracle(format!("the replica differs in {difference}"))),
-            None => Ok(contents),
+        let mut replica = Session::open(*REPLICA);
+        if replica::catch_up(&mut replica, &self.worker.source, &format!("{}_", self.job)).is_some() {
+            return None;
         }
+        let contents = Contents::read(&mut replica, &self.schemas(false));
+        let difference = source
+            .difference(&contents)
+            .or_else(|| source.definition_difference(&contents));
+        difference.is_none().then_some(contents)
     }
 
     fn consumer_difference(&mut self) -> Option<String> {

@@ -220,3 +220,57 @@ fn copy_only_job_finishes_and_stays_done() {
     cluster.await_job_state("only", "done");
     cluster.await_rows(servers().target, "1a,2b");
 }
+
+/// Rows that were logged before a schema change would be decoded with the definition after it.
+fn assert_start_before_schema_change_is_refused(name: &str) {
+    let cluster = TestCluster::builder(name).one_peer().build();
+    let (source, target) = (cluster.source, servers().target);
+    let starting_at = |start: &str| {
+        let file = cluster.file_of(&["t", "later"]);
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace("\"snapshot\"", start)).unwrap();
+        file
+    };
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20), w VARCHAR(20))";
+    cluster.on_source(&[create]);
+    cluster.on_target(&["CREATE DATABASE IF NOT EXISTS {}", create]);
+    let (file, position) = cluster.runtime.block_on(source.log_end());
+    let mut start = format!("{{ file = \"{file}\", position = {position} }}");
+    for (id, change) in [(1, "ADD c INT"), (2, "MODIFY w VARCHAR(20) AFTER id")] {
+        let insert = format!("INSERT INTO {{}}.t (id, v, w) VALUES ({id}, 'v', 'w')");
+        let alter = format!("ALTER TABLE {{}}.t {change}");
+        cluster.on_source(&[&insert, &alter]);
+        cluster.on_target(&[&insert, &alter]);
+        let refusal = cluster.refusal(&["check", &starting_at(&start)]);
+        assert!(refusal.contains(change), "{refusal}");
+        submit_unchecked(&cluster, "early", &source, &start);
+        let error = &cluster.await_job_state("early", "failed")["errors"][0];
+        assert!(error["text"].as_str().unwrap().contains(change), "{error}");
+        // Continue from the position that the error suggests.
+        let fix = error["fix"].as_str().unwrap();
+        start = fix[fix.find('{').unwrap()..=fix.find('}').unwrap()].to_owned();
+        purge(&cluster, "early");
+    }
+    cluster.on_source(&[
+        "INSERT INTO {}.t (id, v) VALUES (3, 'v')",
+        "CREATE TABLE {}.later (id INT PRIMARY KEY, a INT, b INT)",
+        "INSERT INTO {}.later VALUES (1, 2, 3)",
+        "ALTER TABLE {}.later MODIFY b INT AFTER id",
+    ]);
+    cluster.cli(&["submit", &starting_at(&start)]);
+    cluster.await_rows(target, "1v,2v,3v");
+    cluster.await_same_schema(LIMIT);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn start_before_a_schema_change_is_refused() {
+    assert_start_before_schema_change_is_refused("past");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn start_before_a_schema_change_is_refused_on_mariadb() {
+    servers::use_pair("mariadb-11", "mariadb-11");
+    assert_start_before_schema_change_is_refused("past_mariadb");
+}

@@ -12,7 +12,7 @@ use peer::core::row::layout::RowLayout;
 use peer::core::row::value::{DateTimeValue, Value};
 use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::schema_change::{DdlStep, RowEffect};
+use peer::core::stream::schema_change::DdlStep;
 use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
 use peer::core::table::schema::{ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
@@ -673,13 +673,7 @@ async fn only_ddl_on_selected_tables_is_emitted() {
     assert_eq!(ddl.session.sql_mode & 4, 4, "ANSI_QUOTES");
     assert!(ddl.session.collations.is_some() && ddl.position.offset > 0);
     let table = TableName::new(&schema.base, "t");
-    assert_eq!(
-        ddl.steps,
-        [DdlStep::Execute {
-            table,
-            rows: RowEffect::Derived
-        }]
-    );
+    assert_eq!(ddl.steps, [DdlStep::Execute { table }]);
 }
 
 #[tokio::test]

@@ -251,6 +251,7 @@ fn start_from_before_gtids_were_enabled_skips_nothing() {
     assert_mentions(&cluster.await_state("failed").to_string(), &["ON_PERMISSIVE"]);
     cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
     cluster.job_command("restart");
+    cluster.await_state("streaming");
     cluster.await_rows(servers().target, "1a");
 }
 
@@ -466,8 +467,6 @@ fn unsupported_feature_is_named_in_the_error() {
     let cluster = cluster_for_pair("8.4-nogtid", "mariadb-10.11");
     let check = |edits: &[(&str, &str)]| cluster.refusal(&["check", &schema_file(&cluster, edits)]);
     assert_mentions(&check(&[("meta_schema", "loop = \"guard\"\nmeta_schema")]), &["GTID"]);
-    cluster.on_source(&["CREATE TABLE {}.docs (id INT PRIMARY KEY, body JSON) CHARSET latin1"]);
-    assert_mentions(&check(&[]), &["docs", "JSON", "MariaDB"]);
 }
 
 /// A local server with the directory, the procedures and the heartbeat table of Amazon RDS, and an account that needs a certificate.

@@ -5,6 +5,7 @@ mod binlog_reader;
 mod cascades;
 mod commit_order;
 mod crash_recovery;
+mod cross_family_rows;
 mod fidelity;
 mod flavors;
 mod json_lines_sink;

@@ -111,7 +111,7 @@ impl TargetFixture {
         };
         let create_sql = "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL,\n  PRIMARY KEY (`id`)\n) ENGINE=InnoDB AUTO_INCREMENT=7";
         TableSchema {
-            create_sql: create_sql.into(),
+            definition: peer::core::schema::TableDefinition::parse(create_sql, "").unwrap().into(),
             ..TableSchema::new(TableName::new(&self.schema.base, "t"), vec![id, Column::new("v", kind)], 1)
         }
     }

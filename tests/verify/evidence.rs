@@ -164,7 +164,7 @@ fn verify_compares_definitions_generated_columns_and_finished_copies() {
     cluster.await_state("done");
     cluster.job_command("verify");
     for (damage, words) in [
-        ("ALTER TABLE {}.t DROP KEY once", "the target lacks UNIQUE KEY (n)"),
+        ("ALTER TABLE {}.t DROP KEY once", "the target lacks UNIQUE KEY (`n`)"),
         ("ALTER TABLE {}.t MODIFY twice INT AS (3 * n) STORED", "\"different\""),
         ("DROP TABLE {}.t", "the table is missing on the target"),
     ] {

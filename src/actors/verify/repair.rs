@@ -4,6 +4,7 @@
 //! read from the source again before the commit. If a transaction fails, its rows are split in half and retried until the
 //! offending row is isolated.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +16,13 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
 use crate::core::row::change::{Key, Row};
+use crate::core::row::key::key_of;
+use crate::core::row::layout::RowLayout;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::report::Repair;
 use crate::core::verify::request::{KEYS_MAX, RowsRequest, RowsResponse};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
-use crate::mysql::flavor::Flavor;
 use crate::mysql::verify::comparison::{DifferingRow, QuerySource, RowHandler, RowIdentity, RowOutcome, rows_of};
 use crate::mysql::verify::row_repair::{RepairSql, RowRepair};
 
@@ -32,9 +34,9 @@ const STATEMENT_BYTES_MAX: usize = 4000;
 
 /// Returns a row handler that only reports the differing columns, and writes nothing.
 pub(super) fn report_handler() -> RowHandler {
-    Arc::new(|table, wrong, _| {
+    Arc::new(|table, wrong, _, flavor| {
         Box::pin(async move {
-            let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
+            let sql = RepairSql::new(table.on_target().into_owned(), flavor);
             wrong.iter().map(|row| describe_row(&sql, row, Repair::No)).collect()
         })
     })
@@ -46,13 +48,13 @@ pub(super) fn repair_handler(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, q
     let peer = peer.clone();
     let job = job.clone();
     let sink = sink.clone();
-    Arc::new(move |table, wrong, repair| {
+    Arc::new(move |table, wrong, repair, flavor| {
         let peer = peer.clone();
         let job = job.clone();
         let sink = sink.clone();
         let query_source = query_source.clone();
         Box::pin(async move {
-            let sql = RepairSql::new(table.on_target().into_owned(), Flavor::default());
+            let sql = RepairSql::new(table.on_target().into_owned(), flavor);
             let mut outcomes = wrong
                 .iter()
                 .map(|row| describe_row(&sql, row, repair))
@@ -217,6 +219,16 @@ impl RepairWriter<'_> {
             return Ok(answer.rows.first().map_or(0, |row| row.count) == *source);
         }
         let mut found = rows_of(&answer.contents)?;
+        // The source also returns rows whose keys are equal only in its collation. Those are different rows.
+        let table = self.table.on_target();
+        let layout = RowLayout::new(&table);
+        let keys: HashSet<&Key> = some.iter().filter_map(|at| self.wrong[*at].key()).collect();
+        found.retain(|row| {
+            key_of(&table, &layout, row)
+                .ok()
+                .flatten()
+                .is_none_or(|key| keys.contains(&key))
+        });
         let mut expected: Vec<&Row> = some.iter().filter_map(|at| self.wrong[*at].source.as_ref()).collect();
         found.sort_by(|one, other| one.0.cmp(&other.0));
         expected.sort_by(|one, other| one.0.cmp(&other.0));

@@ -16,7 +16,6 @@ use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::definition::{definition_lines, quoted};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// The maximum number of row changes in a group that is applied alone. A transaction with more changes is applied in parts.
@@ -72,12 +71,16 @@ fn unique_columns(table: &TableSchema) -> Vec<usize> {
     if !table.has_secondary_unique {
         return Vec::new();
     }
-    let mut keys = definition_lines(&table.create_sql);
-    keys.retain(|line| line.starts_with("  UNIQUE KEY ") || line.starts_with("  PRIMARY KEY "));
+    let keys: Vec<_> = table.definition.indexes.iter().filter(|index| index.is_unique()).collect();
     let all = 0..table.columns.len();
-    let is_listed = |at: &usize| keys.iter().any(|key| key.contains(&quoted(&table.columns[*at].name)));
+    let is_listed = |at: &usize| {
+        keys.iter()
+            .flat_map(|key| key.columns())
+            .any(|name| name == table.columns[*at].name)
+    };
     let listed: Vec<usize> = all.clone().filter(is_listed).collect();
-    let is_known = keys.len() > 1 && !listed.iter().any(|at| table.columns[*at].is_generated);
+    let is_computed = keys.iter().any(|key| key.columns().count() < key.parts.len());
+    let is_known = keys.len() > 1 && !is_computed && !listed.iter().any(|at| table.columns[*at].is_generated);
     if is_known { listed } else { all.collect() }
 }
 

@@ -457,7 +457,9 @@ pub(crate) mod tests {
     fn transient_row_still_advances_auto_increment() {
         let passing = |changes: &[Change]| {
             let table = TableSchema {
-                create_sql: "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB".into(),
+                definition: crate::core::table::schema::parsed(
+                    "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB",
+                ),
                 ..table_with_key()
             };
             fold_of(&tables_of(table), changes).passing

@@ -196,7 +196,7 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     let meta_schema = GrantScope::Schema(sink.meta_schema.clone());
     account.require(&tables, &meta_schema, "stores the job's progress");
     let shadows = GrantScope::Schema(shadow_schema(&sink.meta_schema));
-    account.require(&tables, &shadows, "tests DDL on empty tables first");
+    account.require(&tables, &shadows, "lets `peer check` test definitions on empty tables");
     for scope in scopes(rules.iter().flat_map(target_scopes).chain([shadows])) {
         account.grant(Sometimes, "CREATE TEMPORARY TABLES", &scope, LABELS_REASON);
     }

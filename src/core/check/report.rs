@@ -13,6 +13,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job_pattern::JobPattern;
+use crate::core::schema::TableDefinition;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
@@ -217,7 +218,7 @@ pub struct TableFacts {
     pub key: Vec<String>,
     /// The table's definition as it will be on the target; `None` if it is too long to send.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<String>,
+    pub definition: Option<TableDefinition>,
 }
 
 impl TableFacts {
@@ -230,7 +231,7 @@ impl TableFacts {
                 index: "PRIMARY".into(),
                 columns,
             }),
-            create_sql: self.definition.clone().unwrap_or_default(),
+            definition: self.definition.clone().unwrap_or_default().into(),
             ..TableSchema::new(self.target.clone(), self.columns.clone(), 0)
         }
     }

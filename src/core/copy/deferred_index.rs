@@ -1,11 +1,11 @@
 //! Which indexes of a table are built after its rows are copied, instead of row by row.
 //!
-//! Used by `mysql::sink::ddl::pending_indexes` for tables that the job creates and copies. Like `core::table::definition`, it
-//! works on the lines of `SHOW CREATE TABLE`, and returns them unchanged. Indexes that the server requires from the start (for
-//! AUTO_INCREMENT, or for another table's foreign key) need not be detected here. The server refuses to drop them, so they stay
+//! Used by `mysql::sink::ddl::pending_indexes` for tables that the job creates and copies. Indexes that the server requires
+//! from the start (for AUTO_INCREMENT, or for another table's foreign key) need not be detected here. The server refuses to drop them, so they stay
 //! in place.
 
-use crate::core::table::definition::{PlainIndex, definition_lines, is_foreign_key, plain_indexes};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::index::{Index, IndexKind};
 use crate::core::table::schema::TableSchema;
 
 /// The minimum number of indexes for which deferring pays off. Measured on 4 × 250k rows (two cores, 2026-11-22): with one
@@ -16,16 +16,26 @@ const INDEXES_MIN: usize = 2;
 /// extra ALTER TABLE may cost more than it saves (a guess).
 const ROWS_MIN: u64 = 100_000;
 
+/// Returns the indexes that only speed up reads. Functional indexes are excluded, because no server can build them while allowing
+/// concurrent writes.
+pub(crate) fn plain_indexes(definition: &TableDefinition) -> impl Iterator<Item = &Index> {
+    definition
+        .indexes
+        .iter()
+        .filter(|index| index.kind == IndexKind::Plain && !index.is_functional())
+}
+
 /// Returns the indexes to add after this table is created and copied. Empty if the table is created with all its indexes.
-pub(crate) fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<PlainIndex> {
+pub(crate) fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<&Index> {
     // Defer nothing if the table has a foreign key or a spatial index. The server lists new indexes after existing ones, so
     // deferred indexes would end up after a spatial index, and the target's definition would differ from the source's.
-    let is_kept_whole = |line: &str| is_foreign_key(line) || line.starts_with("  SPATIAL KEY ");
+    let definition = &table.definition;
+    let has_spatial = definition.indexes.iter().any(|index| index.kind == IndexKind::Spatial);
     let is_large = rows_estimate >= Some(ROWS_MIN) && table.key.is_some();
-    if !is_large || definition_lines(&table.create_sql).into_iter().any(is_kept_whole) {
+    if !is_large || has_spatial || !definition.foreign_keys.is_empty() {
         return Vec::new();
     }
-    let found = plain_indexes(&table.create_sql);
+    let found: Vec<_> = plain_indexes(definition).collect();
     if found.len() < INDEXES_MIN { Vec::new() } else { found }
 }
 
@@ -44,7 +54,10 @@ mod tests {
             unsigned: false,
         };
         TableSchema {
-            create_sql: format!("CREATE TABLE `t` (\n  `id` int NOT NULL{}\n) ENGINE=InnoDB", lines.concat()),
+            definition: crate::core::table::schema::parsed(&format!(
+                "CREATE TABLE `t` (\n  `id` int NOT NULL{}\n) ENGINE=InnoDB",
+                lines.concat()
+            )),
             ..table_of(vec![id], 1)
         }
     }
@@ -52,7 +65,7 @@ mod tests {
     fn names(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<String> {
         deferred_indexes(table, rows_estimate)
             .into_iter()
-            .map(|index| index.name)
+            .map(|index| index.name.clone())
             .collect()
     }
 
@@ -61,7 +74,7 @@ mod tests {
         let waiting = [
             "KEY `a` (`a`)",
             "KEY `b``x` (`b`(3) DESC,`a`) COMMENT 'it''s, (x)'",
-            "KEY `c` (`c`) USING BTREE /*!80000 INVISIBLE */",
+            "KEY `c` (`c`) USING BTREE INVISIBLE",
         ];
         let staying = [
             "PRIMARY KEY (`id`)",
@@ -71,8 +84,9 @@ mod tests {
             "FULLTEXT KEY `t` (`t`) /*!50100 WITH PARSER `ngram` */ ",
             "CONSTRAINT `KEY` CHECK ((`a` > 0))",
         ];
-        let found = deferred_indexes(&table(&[&staying[..2], &waiting, &staying[2..]].concat()), MANY);
-        let definitions: Vec<&str> = found.iter().map(|index| index.definition.as_str()).collect();
+        let table = table(&[&staying[..2], &waiting, &staying[2..]].concat());
+        let found = deferred_indexes(&table, MANY);
+        let definitions: Vec<String> = found.iter().map(|index| index.sql(table.definition.family)).collect();
         assert_eq!(definitions, waiting);
         assert_eq!(found[1].name, "b`x");
     }
@@ -99,7 +113,7 @@ mod tests {
             table(&[lines[0], lines[1], child]),
             table(&[lines[0], "SPATIAL KEY `s` (`s`)", lines[1]]),
         ] {
-            assert_eq!(names(&table, MANY), [""; 0], "{}", table.create_sql);
+            assert_eq!(names(&table, MANY), [""; 0], "{}", table.definition.show(&table.name));
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::core::copy::chunk_size::ChunkSize;
 use crate::core::copy::copy_state::BoundaryOrder;
 use crate::core::copy::fold::{KeyFold, RouteError};
 use crate::core::copy::row_bag::{RowBag, split_chunks};
-use crate::core::row::auto_increment::{counter_column, counter_value, next_value, with_next_value};
+use crate::core::row::auto_increment::{counter_column, counter_value, with_next_value};
 use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
@@ -602,12 +602,7 @@ impl CopyTable {
         let column = counter_column(&self.schema)?;
         let number = |row| counter_value(row, column, &self.schema, &self.layout).unwrap_or(0);
         let highest = last.rows.iter().map(number).max().unwrap_or(0);
-        let known = next_value(&self.schema.create_sql)
-            .unwrap_or(1)
-            .max(highest.saturating_add(1));
-        (next > known).then(|| TableSchema {
-            create_sql: with_next_value(&self.schema.create_sql, next),
-            ..self.schema.clone()
-        })
+        let known = self.schema.definition.counter.unwrap_or(1).max(highest.saturating_add(1));
+        (next > known).then(|| with_next_value(&self.schema, Some(next)))
     }
 }

@@ -6,10 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::core::ddl::online_change;
 use crate::core::ddl::statement::{DdlStatement, TableBody};
-use crate::core::ddl::{interpreter, online_change};
+use crate::core::schema::Unsupported;
+use crate::core::schema::collation::{SqlCollation, collation_name, database_collation};
 use crate::core::stream::catalog::{Catalog, CatalogChange};
-use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
+use crate::core::stream::schema_change::{DdlSession, DdlStep};
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::TableName;
 
@@ -61,6 +63,9 @@ fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&Ta
     let known = |table: TableName| Some(table).filter(|table| role(table) == TableRole::Known);
     let drop_known = |tables: Vec<TableName>| tables.into_iter().filter_map(known).map(|table| DdlStep::Drop { table });
     match statement {
+        DdlStatement::CreateTable {
+            table, replaces: true, ..
+        } if role(&table) == TableRole::Known => vec![replace(table)],
         // Either the job ignores this table here, or the table already exists and `IF NOT EXISTS` made the statement a no-op.
         DdlStatement::CreateTable { table, .. } if role(&table) != TableRole::Missing => Vec::new(),
         DdlStatement::CreateTable {
@@ -69,22 +74,16 @@ fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&Ta
             ..
         } if at.catalog.is_skipped(&table) => vec![replace(table)],
         DdlStatement::CreateTable { table, body, .. } => vec![create(table, body, role)],
-        DdlStatement::AlterTable {
-            table, rows, renamed, ..
-        } => {
+        DdlStatement::AlterTable { table, renamed, .. } => {
             let renaming = renamed.map(|to| rename(&[(table.clone(), to)], role, at.is_parent));
-            let execute = known(table).map(|table| DdlStep::Execute { table, rows });
+            let execute = known(table).map(|table| DdlStep::Execute { table });
             execute.into_iter().chain(renaming.into_iter().flatten()).collect()
         }
-        DdlStatement::CreateIndex(table) | DdlStatement::DropIndex(table) => known(table)
-            .map(|table| DdlStep::Execute {
-                table,
-                rows: RowEffect::Derived,
-            })
-            .into_iter()
-            .collect::<Vec<_>>(),
-        DdlStatement::ExchangePartition { table, with } => match (known(table), known(with)) {
-            (Some(table), Some(with)) => vec![DdlStep::Exchange { table, with }],
+        DdlStatement::CreateIndex(table) | DdlStatement::DropIndex(table) => {
+            known(table).map(|table| DdlStep::Execute { table }).into_iter().collect()
+        }
+        DdlStatement::ExchangePartition { table, partition, with } => match (known(table), known(with)) {
+            (Some(table), Some(with)) => vec![DdlStep::Exchange { table, partition, with }],
             (table, with) => table.or(with).map(|table| DdlStep::Recopy { table }).into_iter().collect(),
         },
         DdlStatement::Truncate(table) => known(table).map(|table| DdlStep::Truncate { table }).into_iter().collect(),
@@ -123,17 +122,22 @@ fn create(table: TableName, body: TableBody, role: &impl Fn(&TableName) -> Table
 
 fn create_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
     (at.tables_in)(&schema)?;
-    let of_server = || interpreter::collation_name(at.session.collations?[2]);
-    let collation = interpreter::database_collation(at.text, at.session).ok();
-    Some(collation_step(schema, collation.and_then(|named| named.or_else(of_server))))
+    let of_server = at.session.collations.and_then(|ids| collation_name(ids[2]));
+    let named = stated_collation(at, of_server.as_deref()).ok();
+    Some(collation_step(schema, named.and_then(|named| named.or(of_server))))
 }
 
 fn alter_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
     let has_tables = !(at.tables_in)(&schema)?.is_empty();
-    Some(match interpreter::database_collation(at.text, at.session).transpose()? {
+    Some(match stated_collation(at, at.catalog.collation(&schema)).transpose()? {
         Ok(collation) if has_tables => DdlStep::AlterSchema { schema, collation },
         collation => collation_step(schema, collation.ok()),
     })
+}
+
+fn stated_collation(at: &DdlPosition<'_>, inherited: Option<&str>) -> Result<Option<String>, Unsupported> {
+    let inherited = inherited.map(SqlCollation::named).transpose()?.unwrap_or_default();
+    Ok(database_collation(at.text, at.session, &inherited)?.map(|collation| collation.to_string()))
 }
 
 fn collation_step(schema: String, collation: Option<String>) -> DdlStep {
@@ -249,7 +253,11 @@ mod tests {
     }
 
     fn plan_sql(text: &str, catalog: &Catalog) -> Vec<DdlStep> {
-        let statement = crate::core::ddl::statement::read(text.as_bytes(), DdlSession::default().parse_mode(), "s");
+        let session = DdlSession {
+            default_schema: "s".into(),
+            ..DdlSession::default()
+        };
+        let statement = crate::core::ddl::statement::read(text.as_bytes(), &session);
         plan_text(text, statement.expect(text), catalog)
     }
 

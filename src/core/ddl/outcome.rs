@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::ddl::rewrite::column_changes;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
@@ -14,8 +13,8 @@ use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::{foreign_key, reshape};
+use crate::core::table::reshape;
+use crate::core::table::schema::{TableName, TableSchema, TableState};
 
 #[derive(Clone, Debug)]
 pub struct DdlOutcome {
@@ -58,7 +57,6 @@ impl Entry {
     /// never see it incomplete.
     fn schedule_recopy(&mut self, old_rows: ExistingRowsAction) {
         self.table.state.is_staged |= old_rows.needs_clearing() && self.is_complete();
-        self.table.state.is_replayed &= !old_rows.needs_clearing();
         let old = self
             .copy
             .take()
@@ -89,7 +87,7 @@ impl DdlOutcome {
             .steps
             .iter()
             .any(|step| matches!(step, DdlStep::Rename { .. } | DdlStep::Repoint { .. }))
-            || !renamed_columns(ddl).is_empty();
+            || !ddl.intent.renamed_columns.is_empty();
         let is_concerned = |table: &TableSchema| {
             let target = table.target_name();
             let shares = |other: &TableName| {
@@ -98,7 +96,7 @@ impl DdlOutcome {
             names.contains(&table.name)
                 || table.state.is_staged
                 || targets.iter().any(shares)
-                || (renames && foreign_key::parents(table).iter().any(|parent| names.contains(parent)))
+                || (renames && table.definition.foreign_keys.iter().any(|key| names.contains(&key.parent)))
         };
         let indexes = (0..progress.tables.len()).filter(|at| is_concerned(&progress.tables[*at]));
         Self {
@@ -185,7 +183,10 @@ impl DdlOutcome {
         self.catalog.forget(name);
         let state = self.table(name).map(|known| known.state.clone());
         self.put(TableSchema {
-            state: state.clone().unwrap_or_default(),
+            state: TableState {
+                plain_columns: by.table.state.plain_columns.clone(),
+                ..state.clone().unwrap_or_default()
+            },
             ..by.table.clone()
         });
         let Some(entry) = self.entry_mut(name) else { return };
@@ -258,11 +259,10 @@ impl DdlOutcome {
 
     /// Updates the foreign keys of other tables for the columns that `ddl` renames in `parent`.
     pub fn follow_columns(&mut self, parent: &TableName, ddl: &Ddl) {
-        let renamed = renamed_columns(ddl);
         let is_child = |entry: &&mut Entry| entry.table.name != *parent && !entry.is_ahead(&ddl.gtid);
         let tables = self.entries.iter_mut().filter(is_child).map(|entry| &mut entry.table);
         for child in tables.chain(self.catalog.ghosts_mut().iter_mut().map(|ghost| &mut ghost.definition)) {
-            reshape::follow_parent_columns(child, parent, &renamed);
+            reshape::follow_parent_columns(child, parent, &ddl.intent);
         }
     }
 
@@ -277,9 +277,10 @@ impl DdlOutcome {
         }
     }
 
-    /// Applies `DdlStep::Catalog`. `definition` is the ghost table's definition after the statement. If it is `None`, the ghost
-    /// table is no longer tracked, and is looked up on the source if it later replaces the original table.
-    pub fn note(&mut self, change: &CatalogChange, ddl: &Ddl, definition: Option<TableSchema>) {
+    /// Applies `DdlStep::Catalog`. A ghost table whose new definition is unknown is no longer tracked, and is looked up on the source
+    /// if it later replaces the original table.
+    pub fn note(&mut self, change: &CatalogChange, ddl: &Ddl) {
+        let definition = ddl.resolved_table().cloned();
         let catalog = &mut self.catalog;
         match change {
             CatalogChange::Collation { schema, collation } => catalog.set_collation(schema, collation.as_deref()),
@@ -289,10 +290,6 @@ impl DdlOutcome {
                 .ghost_mut(ghost)
                 .into_iter()
                 .for_each(|ghost| ghost.tool.clone_from(tool)),
-            CatalogChange::GhostOutdated { ghost } => catalog
-                .ghost_mut(ghost)
-                .into_iter()
-                .for_each(|ghost| ghost.is_outdated = true),
             CatalogChange::OriginalGone { ghost } => catalog
                 .ghost_mut(ghost)
                 .into_iter()
@@ -307,25 +304,19 @@ impl DdlOutcome {
                     is_original_gone: false,
                 });
             }),
-            CatalogChange::GhostAltered { ghost } => {
-                match (
-                    catalog.ghost_mut(ghost),
-                    definition,
-                    column_changes(&ddl.statement, ddl.session.parse_mode()),
-                ) {
-                    (Some(ghost), Some(definition), Some(changes)) => {
-                        // pt-online-schema-change alters the ghost table before it creates its triggers. If the triggers already
-                        // exist, someone else is altering the ghost table while rows are being copied.
-                        ghost.is_outdated |= changes.removes_rows || matches!(ghost.tool, Some(OnlineTool::PtOsc { .. }));
-                        let renamed = changes.renamed.into_iter().filter(|(old, new)| old != new);
-                        ghost
-                            .touched_columns
-                            .extend(renamed.flat_map(<[String; 2]>::from).chain(changes.dropped));
-                        ghost.definition = definition;
-                    }
-                    _ => catalog.forget(ghost),
+            CatalogChange::GhostAltered { ghost } => match (catalog.ghost_mut(ghost), definition) {
+                (Some(ghost), Some(definition)) => {
+                    // pt-online-schema-change alters the ghost table before it creates its triggers. If the triggers already exist,
+                    // someone else is altering the ghost table while rows are being copied.
+                    ghost.is_outdated |= ddl.intent.removes_rows() || matches!(ghost.tool, Some(OnlineTool::PtOsc { .. }));
+                    let renamed = ddl.intent.renamed_columns.iter().cloned().flat_map(<[String; 2]>::from);
+                    ghost
+                        .touched_columns
+                        .extend(renamed.chain(ddl.intent.dropped_columns.iter().cloned()));
+                    ghost.definition = definition;
                 }
-            }
+                _ => catalog.forget(ghost),
+            },
         }
     }
 
@@ -420,14 +411,6 @@ impl DdlOutcome {
     fn entry_mut(&mut self, name: &TableName) -> Option<&mut Entry> {
         self.entries.iter_mut().find(|entry| entry.table.name == *name)
     }
-}
-
-fn renamed_columns(ddl: &Ddl) -> Vec<(String, String)> {
-    let mut renamed = column_changes(&ddl.statement, ddl.session.parse_mode())
-        .unwrap_or_default()
-        .renamed;
-    renamed.retain(|(old, new)| old != new);
-    renamed
 }
 
 fn exclusive_target_schemas(progress: &Progress, ddl: &Ddl) -> BTreeSet<String> {

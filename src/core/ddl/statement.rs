@@ -6,23 +6,12 @@
 //! from elsewhere. Anything that it does not understand with certainty is left to `core::ddl::scope`, which refuses statements
 //! that may concern a replicated table.
 
-use crate::core::sql::token::{FOREIGN, ParseMode, SqlToken, characters, tokens};
+use crate::core::schema::Unsupported;
+use crate::core::schema::cursor::Cursor;
+use crate::core::sql::token::characters;
 use crate::core::sql::versioned_comment::depends_on_version;
-use crate::core::stream::schema_change::{DdlKind, RowEffect};
+use crate::core::stream::schema_change::{DdlKind, DdlSession};
 use crate::core::table::schema::TableName;
-
-/// Functions whose result depends on the server or the session. `CONVERT_TZ` is included because the time zone `SYSTEM` differs
-/// between hosts.
-const SESSION_FUNCTIONS: [&str; 8] = [
-    "connection_id",
-    "current_user",
-    "user",
-    "session_user",
-    "system_user",
-    "version",
-    "database",
-    "convert_tz",
-];
 
 /// A statement and its tables, as written: case is not folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,16 +21,18 @@ pub enum DdlStatement {
         body: TableBody,
         /// `IF NOT EXISTS`: the server logs the statement even if it did nothing.
         is_optional: bool,
+        /// MariaDB's `OR REPLACE`.
+        replaces: bool,
     },
     AlterTable {
         table: TableName,
         drops_column: bool,
-        rows: RowEffect,
         /// The new name, if the statement also renames the table.
         renamed: Option<TableName>,
     },
     ExchangePartition {
         table: TableName,
+        partition: String,
         with: TableName,
     },
     CreateIndex(TableName),
@@ -109,7 +100,7 @@ impl DdlStatement {
                 renamed: Some(other),
                 ..
             }
-            | Self::ExchangePartition { table, with: other } => vec![table, other],
+            | Self::ExchangePartition { table, with: other, .. } => vec![table, other],
             Self::CreateTable { table, .. }
             | Self::AlterTable { table, .. }
             | Self::CreateIndex(table)
@@ -132,339 +123,207 @@ impl DdlStatement {
 }
 
 /// Parses a statement. Returns `None` if it is of an unsupported kind or cannot be parsed with certainty.
-pub fn read(text: &[u8], reading: ParseMode, default_schema: &str) -> Option<DdlStatement> {
-    let text = characters(text, reading.client_collation)?;
-    if depends_on_version(&text, reading.escapes()) {
+pub fn read(text: &[u8], session: &DdlSession) -> Option<DdlStatement> {
+    let mode = session.parse_mode();
+    if depends_on_version(&characters(text, mode.client_collation)?, mode.escapes()) {
         return None;
     }
-    let tokens = tokens(&text, reading.escapes());
-    let mut cursor = Cursor {
-        tokens: &tokens,
-        has_ansi_quotes: reading.has_ansi_quotes(),
-        default_schema,
+    let cursor = &mut Cursor::new(text, session).ok()?;
+    cursor.skip_statement_settings();
+    let statement = if cursor.eat("create") {
+        create(cursor)
+    } else if cursor.eat("alter") {
+        alter(cursor)
+    } else if cursor.eat("drop") {
+        drop(cursor)
+    } else if cursor.eat("rename table|tables") {
+        rename(cursor)
+    } else if cursor.eat("truncate table") || cursor.eat("truncate") {
+        table(cursor).and_then(|table| at_end(cursor, DdlStatement::Truncate(table)))
+    } else {
+        return None;
     };
-    let statement = match cursor.word()?.as_str() {
-        "create" => cursor.create(),
-        "alter" => cursor.alter(),
-        "drop" => cursor.drop(),
-        "rename" => cursor.rename(),
-        "truncate" => {
-            cursor.skip("table");
-            Some(DdlStatement::Truncate(cursor.table()?))
-        }
-        _ => None,
-    }?;
-    // Some kinds of statement are parsed in full. For those, any remaining token is unknown syntax.
-    let is_open = !matches!(
-        statement,
-        DdlStatement::DropTable(_) | DdlStatement::Truncate(_) | DdlStatement::DropDatabase(_)
-    );
-    (is_open || cursor.tokens.is_empty()).then_some(statement)
+    statement.ok()
 }
 
-/// The remaining tokens of a statement. Methods consume tokens from the front.
-struct Cursor<'a> {
-    tokens: &'a [SqlToken],
-    has_ansi_quotes: bool,
-    default_schema: &'a str,
+type Result<T> = std::result::Result<T, Unsupported>;
+
+/// Some kinds of statement are parsed in full. For those, any remaining token is unknown syntax.
+fn at_end(cursor: &Cursor<'_>, statement: DdlStatement) -> Result<DdlStatement> {
+    if cursor.is_at_end() {
+        Ok(statement)
+    } else {
+        Err(cursor.unexpected())
+    }
 }
 
-impl<'a> Cursor<'a> {
-    /// Consumes the next unquoted word and returns it in lower case.
-    fn word(&mut self) -> Option<String> {
-        let (SqlToken::Word(word), rest) = self.tokens.split_first()? else {
-            return None;
-        };
-        self.tokens = rest;
-        Some(word.to_lowercase())
+fn table(cursor: &mut Cursor<'_>) -> Result<TableName> {
+    let name = cursor.table_name(&cursor.session.default_schema)?;
+    cursor.skip_wait();
+    if name.schema.is_empty() || name.table.is_empty() {
+        Err(cursor.unexpected())
+    } else {
+        Ok(name)
     }
+}
 
-    /// Consumes `word` if it is the next token, and returns whether it was.
-    fn skip(&mut self, word: &str) -> bool {
-        let is_next = self.tokens.first().is_some_and(|token| token.is_word(word));
-        if is_next {
-            self.tokens = &self.tokens[1..];
-        }
-        is_next
+fn create(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
+    let replaces = cursor.eat("or replace");
+    if cursor.eat("table") {
+        let is_optional = cursor.eat("if not exists");
+        return Ok(DdlStatement::CreateTable {
+            table: table(cursor)?,
+            body: table_body(cursor)?,
+            is_optional,
+            replaces,
+        });
     }
-
-    fn skip_any(&mut self, words: &[&str]) -> bool {
-        words.iter().any(|word| self.skip(word))
-    }
-
-    fn skip_sign(&mut self, sign: char) -> bool {
-        let is_next = self.tokens.first() == Some(&SqlToken::Other(sign));
-        if is_next {
-            self.tokens = &self.tokens[1..];
-        }
-        is_next
-    }
-
-    /// Consumes an optional `IF EXISTS` or `IF NOT EXISTS`, and returns whether one was present.
-    fn skip_if(&mut self) -> bool {
-        let has_condition = self.skip("if");
-        if has_condition {
-            self.skip("not");
-            self.skip("exists");
-        }
-        has_condition
-    }
-
-    fn name(&mut self) -> Option<String> {
-        let (token, rest) = self.tokens.split_first()?;
-        let name = match token {
-            SqlToken::Word(name) | SqlToken::Quoted(name) => name,
-            SqlToken::DoubleQuoted(name) if self.has_ansi_quotes => name,
-            _ => return None,
-        };
-        // A name with undecodable characters could refer to any table.
-        if name.contains(FOREIGN) || name.is_empty() {
-            return None;
-        }
-        self.tokens = rest;
-        Some(name.clone())
-    }
-
-    fn table(&mut self) -> Option<TableName> {
-        let first = self.name()?;
-        if self.skip_sign('.') {
-            let table = self.name()?;
-            return Some(TableName { schema: first, table });
-        }
-        (!self.default_schema.is_empty()).then(|| TableName::new(self.default_schema, first))
-    }
-
-    /// Parses `ALTER DATABASE`. If the name is omitted, the statement applies to the default schema.
-    fn altered_database(&mut self) -> Option<DdlStatement> {
-        let options = ["default", "character", "charset", "collate", "encryption", "read"];
-        let is_unnamed = options
-            .iter()
-            .any(|word| self.tokens.first().is_some_and(|token| token.is_word(word)));
-        let name = if is_unnamed {
-            self.default_schema.to_owned()
+    if cursor.eat("database|schema") {
+        let is_optional = cursor.eat("if not exists");
+        let schema = cursor.name()?;
+        // The target recreates a replaced schema when its first table is created.
+        return Ok(if replaces {
+            DdlStatement::DropDatabase(schema)
         } else {
-            self.name()?
-        };
-        Some(DdlStatement::AlterDatabase(name))
+            DdlStatement::CreateDatabase { schema, is_optional }
+        });
     }
-
-    fn create(&mut self) -> Option<DdlStatement> {
-        if self.skip("table") {
-            let is_optional = self.skip_if();
-            let table = self.table()?;
-            let body = self.table_body()?;
-            return Some(DdlStatement::CreateTable {
-                table,
-                body,
-                is_optional,
-            });
-        }
-        if self.skip_any(&["database", "schema"]) {
-            let is_optional = self.skip_if();
-            return Some(DdlStatement::CreateDatabase {
-                schema: self.name()?,
-                is_optional,
-            });
-        }
-        if self.skip("definer") {
-            return self.trigger();
-        }
-        self.skip_any(&["unique", "fulltext", "spatial"]);
-        Some(DdlStatement::CreateIndex(self.table_of_index()?))
+    if cursor.eat("definer") {
+        return trigger(cursor);
     }
-
-    fn table_body(&mut self) -> Option<TableBody> {
-        if ["select", "table"].iter().any(|word| self.contains(word)) {
-            return Some(TableBody::Query);
-        }
-        let has_parenthesis = self.skip_sign('(');
-        if self.skip("like") {
-            return Some(TableBody::Like(self.table()?));
-        }
-        Some(match self.tokens {
-            _ if !has_parenthesis => TableBody::Query,
-            [.., start, transaction] if start.is_word("start") && transaction.is_word("transaction") => TableBody::ColumnsAndRows,
-            _ => TableBody::Columns,
-        })
-    }
-
-    /// Parses `= user@host TRIGGER name AFTER INSERT ON table`. The server logs every trigger with its definer.
-    fn trigger(&mut self) -> Option<DdlStatement> {
-        self.tokens = self.tokens.get(4..)?;
-        if !self.skip("trigger") {
-            return None;
-        }
-        self.skip_if();
-        let name = self.last_name()?;
-        let table = (self.skip("after") && self.skip("insert") && self.skip("on")).then(|| self.table())??;
-        Some(DdlStatement::CreateTrigger { name, table })
-    }
-
-    /// Consumes `[schema.]name` and returns the name.
-    fn last_name(&mut self) -> Option<String> {
-        let first = self.name()?;
-        if self.skip_sign('.') { self.name() } else { Some(first) }
-    }
-
-    /// Parses `INDEX name [USING type] ON table` and returns the table.
-    fn table_of_index(&mut self) -> Option<TableName> {
-        if !self.skip("index") {
-            return None;
-        }
-        self.name()?;
-        if self.skip_any(&["using", "type"]) {
-            self.word()?;
-        }
-        if self.skip("on") { self.table() } else { None }
-    }
-
-    fn drop(&mut self) -> Option<DdlStatement> {
-        if self.skip_any(&["table", "tables"]) {
-            self.skip_if();
-            let mut tables = vec![self.table()?];
-            while self.skip_sign(',') {
-                tables.push(self.table()?);
-            }
-            self.skip_any(&["restrict", "cascade"]);
-            return Some(DdlStatement::DropTable(tables));
-        }
-        if self.skip_any(&["database", "schema"]) {
-            self.skip_if();
-            return Some(DdlStatement::DropDatabase(self.name()?));
-        }
-        if self.skip("trigger") {
-            self.skip_if();
-            return Some(DdlStatement::DropTrigger(self.last_name()?));
-        }
-        Some(DdlStatement::DropIndex(self.table_of_index()?))
-    }
-
-    fn rename(&mut self) -> Option<DdlStatement> {
-        if !self.skip_any(&["table", "tables"]) {
-            return None;
-        }
-        let mut pairs = Vec::new();
-        loop {
-            let from = self.table()?;
-            if !self.skip("to") {
-                return None;
-            }
-            pairs.push((from, self.table()?));
-            if !self.skip_sign(',') {
-                break;
-            }
-        }
-        self.tokens.is_empty().then_some(DdlStatement::RenameTable(pairs))
-    }
-
-    fn alter(&mut self) -> Option<DdlStatement> {
-        if self.skip_any(&["database", "schema"]) {
-            return self.altered_database();
-        }
-        if !self.skip("table") {
-            return None;
-        }
-        let table = self.table()?;
-        let clauses = clauses(self.tokens);
-        let mut is_alone = clauses.len() == 1;
-        let mut rows = RowEffect::Derived;
-        let mut renamed = None;
-        let mut drops_column = false;
-        for clause in clauses {
-            let mut clause = Cursor {
-                tokens: clause,
-                has_ansi_quotes: self.has_ansi_quotes,
-                default_schema: self.default_schema,
-            };
-            // MariaDB's CONVERT PARTITION and CONVERT TABLE move rows between two tables.
-            let moves_table = matches!(clause.tokens, [verb, object, ..] if verb.is_word("convert") && !object.is_word("to"));
-            if moves_table || clause.skip_any(&["import", "discard"]) {
-                return None;
-            } else if clause.skip("rename") {
-                if !clause.skip_any(&["column", "index", "key"]) {
-                    renamed = Some(clause.new_name()?).filter(|name| *name != table);
-                    is_alone &= clause.tokens.is_empty();
-                }
-            } else if clause.skip("exchange") {
-                return Some(DdlStatement::ExchangePartition {
-                    table,
-                    with: clause.exchanged()?,
-                });
-            } else if clause.skip("drop") {
-                // `DROP` must be followed by a keyword such as `INDEX`, except when it drops a column, where `COLUMN` is
-                // optional.
-                drops_column |= !clause.skip_any(&["index", "key", "primary", "foreign", "check", "constraint", "partition"]);
-            } else {
-                rows = rows.max(clause.row_effect());
-            }
-        }
-        Some(match renamed {
-            Some(to) if is_alone => DdlStatement::RenameTable(vec![(table, to)]),
-            renamed => DdlStatement::AlterTable {
-                table,
-                drops_column,
-                rows,
-                renamed,
-            },
-        })
-    }
-
-    fn row_effect(&self) -> RowEffect {
-        let begins = |word: &str| self.tokens.first().is_some_and(|token| token.is_word(word));
-        let is_counter = self.contains("auto_increment") || self.contains("serial");
-        if begins("add") && self.depends_on_session() {
-            RowEffect::Unpredictable
-        } else if begins("add") && is_counter {
-            RowEffect::Numbered
-        } else if (begins("modify") || begins("change")) && is_counter {
-            RowEffect::Renumbered
-        } else {
-            RowEffect::Derived
-        }
-    }
-
-    fn depends_on_session(&self) -> bool {
-        let is_call =
-            |pair: &[SqlToken]| pair[1] == SqlToken::Other('(') && SESSION_FUNCTIONS.iter().any(|name| pair[0].is_word(name));
-        self.contains("default") && self.tokens.windows(2).any(is_call)
-    }
-
-    fn contains(&self, word: &str) -> bool {
-        self.tokens.iter().any(|token| token.is_word(word))
-    }
-
-    fn new_name(&mut self) -> Option<TableName> {
-        if !self.skip_any(&["to", "as"]) {
-            self.skip_sign('=');
-        }
-        let name = self.table()?;
-        let may_follow = |token: &SqlToken| token.is_word("partition") || token.is_word("remove");
-        self.tokens.first().is_none_or(may_follow).then_some(name)
-    }
-
-    /// Parses `PARTITION p WITH TABLE t …` and returns `t`.
-    fn exchanged(&mut self) -> Option<TableName> {
-        let is_partition = self.skip("partition");
-        self.name()?;
-        (is_partition && self.skip("with") && self.skip("table"))
-            .then(|| self.table())
-            .flatten()
-    }
+    cursor.eat("unique|fulltext|spatial|vector");
+    table_of_index(cursor).map(DdlStatement::CreateIndex)
 }
 
-/// Splits at commas outside of parentheses.
-pub(crate) fn clauses(tokens: &[SqlToken]) -> Vec<&[SqlToken]> {
-    let mut depth = 0i32;
-    tokens
-        .split(|token| {
-            match token {
-                SqlToken::Other('(') => depth += 1,
-                SqlToken::Other(')') => depth -= 1,
-                _ => {}
+fn table_body(cursor: &mut Cursor<'_>) -> Result<TableBody> {
+    if cursor.is_ahead("select") || cursor.is_ahead("table") {
+        return Ok(TableBody::Query);
+    }
+    if cursor.eat("like") || cursor.eat("( like") {
+        return table(cursor).map(TableBody::Like);
+    }
+    if !cursor.is_at("(") {
+        return Ok(TableBody::Query);
+    }
+    while !cursor.is_at_end() && !cursor.is_at("start transaction") {
+        cursor.skip();
+    }
+    Ok(if cursor.is_at_end() {
+        TableBody::Columns
+    } else {
+        TableBody::ColumnsAndRows
+    })
+}
+
+/// Parses `= user@host TRIGGER name AFTER INSERT ON table`. The server logs every trigger with its definer.
+fn trigger(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
+    (0..4).for_each(|_| cursor.skip());
+    cursor.expect("trigger")?;
+    cursor.eat("if not exists");
+    let name = cursor.table_name("")?.table;
+    cursor.expect("after insert on")?;
+    Ok(DdlStatement::CreateTrigger {
+        name,
+        table: table(cursor)?,
+    })
+}
+
+/// Parses `INDEX name [USING type] ON table` and returns the table.
+fn table_of_index(cursor: &mut Cursor<'_>) -> Result<TableName> {
+    cursor.expect("index")?;
+    let _ = cursor.eat("if not exists") || cursor.eat("if exists");
+    cursor.name()?;
+    cursor.eat("using|type btree|hash|rtree");
+    cursor.expect("on")?;
+    table(cursor)
+}
+
+fn drop(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
+    if cursor.eat("table|tables") {
+        cursor.eat("if exists");
+        let mut tables = vec![table(cursor)?];
+        while cursor.eat(",") {
+            tables.push(table(cursor)?);
+        }
+        cursor.eat("restrict|cascade");
+        return at_end(cursor, DdlStatement::DropTable(tables));
+    }
+    if cursor.eat("database|schema") {
+        cursor.eat("if exists");
+        let schema = cursor.name()?;
+        return at_end(cursor, DdlStatement::DropDatabase(schema));
+    }
+    if cursor.eat("trigger") {
+        cursor.eat("if exists");
+        return Ok(DdlStatement::DropTrigger(cursor.table_name("")?.table));
+    }
+    table_of_index(cursor).map(DdlStatement::DropIndex)
+}
+
+fn rename(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
+    cursor.eat("if exists");
+    let mut pairs = Vec::new();
+    while pairs.is_empty() || cursor.eat(",") {
+        let from = table(cursor)?;
+        cursor.expect("to")?;
+        pairs.push((from, table(cursor)?));
+    }
+    at_end(cursor, DdlStatement::RenameTable(pairs))
+}
+
+fn alter(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
+    if cursor.eat("database|schema") {
+        // Without a name, the statement applies to the default schema.
+        let is_unnamed = cursor.is_at("default|character|charset|collate|encryption|read");
+        let schema = if is_unnamed {
+            cursor.session.default_schema.clone()
+        } else {
+            cursor.name()?
+        };
+        return Ok(DdlStatement::AlterDatabase(schema));
+    }
+    while cursor.eat("online|ignore") {}
+    cursor.expect("table")?;
+    cursor.eat("if exists");
+    let subject = table(cursor)?;
+    let mut renamed = None;
+    let mut has_other_clauses = false;
+    let mut drops_column = false;
+    while !cursor.is_at_end() {
+        // MariaDB's CONVERT PARTITION and CONVERT TABLE move rows between two tables.
+        if cursor.is_at("import|discard") || cursor.is_at("convert") && !cursor.is_at("convert to") {
+            return Err(cursor.unexpected());
+        } else if cursor.eat("exchange partition") {
+            let partition = cursor.name()?;
+            cursor.expect("with table")?;
+            return Ok(DdlStatement::ExchangePartition {
+                table: subject,
+                partition,
+                with: table(cursor)?,
+            });
+        } else if !cursor.is_at("rename column|index|key") && cursor.eat("rename") {
+            cursor.eat("to|as|=");
+            has_other_clauses |= renamed.is_some();
+            renamed = Some(table(cursor)?).filter(|name| *name != subject);
+            if !cursor.is_at_end() && !cursor.is_at(",|partition|remove") {
+                return Err(cursor.unexpected());
             }
-            depth == 0 && *token == SqlToken::Other(',')
-        })
-        .collect()
+        }
+        // `DROP` is followed by a keyword, except when it drops a column, where `COLUMN` is optional.
+        drops_column |= cursor.is_at("drop") && !cursor.is_at("drop index|key|primary|foreign|check|constraint|partition");
+        while !cursor.is_at_end() && !cursor.eat(",") {
+            has_other_clauses = true;
+            cursor.skip();
+        }
+    }
+    Ok(match renamed {
+        Some(to) if !has_other_clauses => DdlStatement::RenameTable(vec![(subject, to)]),
+        renamed => DdlStatement::AlterTable {
+            table: subject,
+            drops_column,
+            renamed,
+        },
+    })
 }
 
 #[cfg(test)]
@@ -482,14 +341,13 @@ mod tests {
     }
 
     fn alter(table: TableName) -> DdlStatement {
-        altered(table, RowEffect::Derived, None)
+        altered(table, None)
     }
 
-    fn altered(table: TableName, rows: RowEffect, renamed: Option<TableName>) -> DdlStatement {
+    fn altered(table: TableName, renamed: Option<TableName>) -> DdlStatement {
         DdlStatement::AlterTable {
             table,
             drops_column: false,
-            rows,
             renamed,
         }
     }
@@ -499,15 +357,18 @@ mod tests {
             table,
             body,
             is_optional,
+            replaces: false,
         }
     }
 
     fn read_as(text: &[u8], sql_mode: u64, client_collation: u16) -> Option<DdlStatement> {
-        let reading = ParseMode {
+        let session = DdlSession {
+            default_schema: "shop".into(),
             sql_mode,
-            client_collation,
+            collations: Some([client_collation; 3]),
+            ..DdlSession::default()
         };
-        read(text, reading, "shop")
+        read(text, &session)
     }
 
     fn read_plain(text: &str) -> Option<DdlStatement> {
@@ -541,25 +402,19 @@ mod tests {
             ("ALTER TABLE t RENAME TO crm.U", DdlStatement::RenameTable(vec![(t(), u())])),
             ("ALTER TABLE t RENAME AS crm.U", DdlStatement::RenameTable(vec![(t(), u())])),
             ("ALTER TABLE t RENAME crm.U", DdlStatement::RenameTable(vec![(t(), u())])),
+            ("ALTER TABLE t ADD c INT, RENAME TO crm.U", altered(t(), Some(u()))),
             (
-                "ALTER TABLE t ADD c INT, RENAME TO crm.U",
-                altered(t(), RowEffect::Derived, Some(u())),
+                "SET STATEMENT lock_wait_timeout = 1 FOR ALTER ONLINE IGNORE TABLE IF EXISTS t WAIT 5 ADD c INT",
+                alter(t()),
             ),
-            (
-                "ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY",
-                altered(t(), RowEffect::Numbered, None),
-            ),
-            (
-                "ALTER TABLE t ADD who BIGINT DEFAULT (CONNECTION_ID())",
-                altered(t(), RowEffect::Unpredictable, None),
-            ),
+            ("CREATE OR REPLACE UNIQUE INDEX i ON t (a)", DdlStatement::CreateIndex(t())),
+            ("TRUNCATE t NOWAIT", DdlStatement::Truncate(t())),
             ("ALTER TABLE t ADD INDEX who (user(10))", alter(t())),
             (
                 "ALTER TABLE t MODIFY id INT AUTO_INCREMENT, ADD PRIMARY KEY (id), DROP c",
                 DdlStatement::AlterTable {
                     table: t(),
                     drops_column: true,
-                    rows: RowEffect::Renumbered,
                     renamed: None,
                 },
             ),
@@ -581,7 +436,11 @@ mod tests {
             ("DROP TRIGGER IF EXISTS `shop`.`g`", DdlStatement::DropTrigger("g".into())),
             (
                 "ALTER TABLE t EXCHANGE PARTITION p WITH TABLE crm.U WITHOUT VALIDATION",
-                DdlStatement::ExchangePartition { table: t(), with: u() },
+                DdlStatement::ExchangePartition {
+                    table: t(),
+                    partition: "p".into(),
+                    with: u(),
+                },
             ),
             (
                 "CREATE UNIQUE INDEX i USING BTREE ON crm.U (a)",
@@ -631,7 +490,6 @@ mod tests {
             "ALTER TABLE t DISCARD TABLESPACE",
             "ALTER TABLE t IMPORT PARTITION p TABLESPACE",
             "ALTER TABLE t /*!90100 ADD c INT */",
-            "ALTER IGNORE TABLE t ADD c INT",
             "CREATE VIEW t AS SELECT 1",
             "DROP TABLE t u",
             "TRUNCATE t u",
@@ -642,18 +500,7 @@ mod tests {
         ] {
             assert_eq!(read_plain(text), None, "{text}");
         }
-        assert_eq!(
-            read(
-                b"DROP TABLE t",
-                ParseMode {
-                    sql_mode: 0,
-                    client_collation: 255
-                },
-                ""
-            ),
-            None,
-            "no schema"
-        );
+        assert_eq!(read(b"DROP TABLE t", &DdlSession::default()), None, "no schema");
     }
 
     #[test]
@@ -670,7 +517,7 @@ mod tests {
         assert_eq!(read_as(text, 0, 255), Some(alter(table("shop.t"))));
         assert_eq!(
             read_as(text, NO_ESCAPES, 255),
-            Some(altered(table("shop.t"), RowEffect::Derived, Some(table("shop.u"))))
+            Some(altered(table("shop.t"), Some(table("shop.u"))))
         );
     }
 

@@ -1,6 +1,6 @@
 //! Whether an interrupted schema change must still be run, has completed, or has an unknown outcome (docs/algorithms/ddl.md).
 //!
-//! `mysql::sink::ddl::expectation` passes in the journal of earlier attempts and the table's current definition. Definitions
+//! `mysql::sink::ddl::alteration` passes in the journal of earlier attempts and the table's current definition. Definitions
 //! are compared by hash. Apart from the job, only an operator is expected to change the table, either to fix the cause of a
 //! rejected statement or to apply the change by hand.
 
@@ -17,8 +17,6 @@ pub(crate) enum Attempt {
     /// The statement may have run, or may still have been running when the job's owner died.
     Begun {
         before: String,
-        /// The expected definition after the statement; `None` if it could not be computed.
-        after: Option<String>,
     },
     /// The target rejected the statement, so it had no effect.
     Refused {
@@ -43,69 +41,41 @@ pub(crate) enum TakeoverDecision {
 }
 
 /// Decides how to continue, given the journal's `attempt` and the table's current definition `now`. `has_effect` is whether that
-/// definition shows the statement's effect; it matters only if the hashes are inconclusive.
-pub(crate) fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> TakeoverDecision {
-    match attempt {
-        Attempt::None => TakeoverDecision::Run,
-        Attempt::Begun { before, .. } if before == now => TakeoverDecision::Run,
-        Attempt::Begun { after: Some(after), .. } if after == now => TakeoverDecision::Done,
-        Attempt::Begun { .. } if has_effect => TakeoverDecision::Done,
-        Attempt::Begun { .. } => TakeoverDecision::Unclear,
-        Attempt::Asked { before, .. } | Attempt::Refused { before } if before != now && has_effect => TakeoverDecision::Done,
-        Attempt::Asked { .. } | Attempt::Refused { .. } => TakeoverDecision::Run,
+/// definition shows the statement's effect. It is `None` for a statement without a visible effect, which is safe to repeat.
+pub(crate) fn verdict(attempt: &Attempt, now: &str, has_effect: Option<bool>) -> TakeoverDecision {
+    let (Attempt::Asked { before, .. } | Attempt::Begun { before } | Attempt::Refused { before }) = attempt else {
+        return TakeoverDecision::Run;
+    };
+    match has_effect.filter(|_| before != now) {
+        Some(true) => TakeoverDecision::Done,
+        Some(false) if attempt.is_begun() => TakeoverDecision::Unclear,
+        _ => TakeoverDecision::Run,
     }
-}
-
-/// Whether the hashes are inconclusive, so that `verdict` depends on `has_effect`.
-pub(crate) fn needs_effect(attempt: &Attempt, now: &str) -> bool {
-    verdict(attempt, now, false) != verdict(attempt, now, true)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::TakeoverDecision::{Done, Run, Unclear};
     use super::*;
 
-    fn begun(after: Option<&str>) -> Attempt {
-        Attempt::Begun {
-            before: "b".into(),
-            after: after.map(str::to_owned),
-        }
-    }
-
     #[test]
-    fn interrupted_ddl_is_resolved_by_definition_hash() {
-        for has_effect in [false, true] {
-            assert_eq!(verdict(&begun(Some("a")), "b", has_effect), TakeoverDecision::Run);
-            assert_eq!(verdict(&begun(Some("a")), "a", has_effect), TakeoverDecision::Done);
-            // If a statement leaves the definition unchanged, it is run again, because running it twice is safer than not
-            // running it at all.
-            assert_eq!(verdict(&begun(Some("b")), "b", has_effect), TakeoverDecision::Run);
-        }
-        assert_eq!(verdict(&begun(Some("a")), "x", false), TakeoverDecision::Unclear);
-        assert_eq!(verdict(&begun(None), "x", false), TakeoverDecision::Unclear);
-        assert_eq!(
-            verdict(&begun(None), "x", true),
-            TakeoverDecision::Done,
-            "with what only the target has"
-        );
-    }
-
-    #[test]
-    fn unstarted_ddl_runs_unless_already_applied() {
-        let asked = Attempt::Asked {
-            restarts: 0,
-            before: "b".into(),
-        };
-        for attempt in [Attempt::Refused { before: "b".into() }, asked] {
+    fn statement_counts_as_done_only_if_the_definition_changed_and_shows_it() {
+        let begun = Attempt::Begun { before: "a".into() };
+        let refused = Attempt::Refused { before: "a".into() };
+        for (attempt, now, has_effect, expected) in [
+            (&Attempt::None, "b", Some(true), Run),
+            (&begun, "a", Some(true), Run),
+            (&begun, "b", Some(true), Done),
+            (&begun, "b", Some(false), Unclear),
+            (&begun, "b", None, Run),
+            (&refused, "b", Some(true), Done),
+            (&refused, "b", Some(false), Run),
+        ] {
             assert_eq!(
-                verdict(&attempt, "x", false),
-                TakeoverDecision::Run,
-                "only the way was cleared"
+                verdict(attempt, now, has_effect),
+                expected,
+                "{attempt:?} {now} {has_effect:?}"
             );
-            assert_eq!(verdict(&attempt, "x", true), TakeoverDecision::Done);
-            assert_eq!(verdict(&attempt, "b", true), TakeoverDecision::Run, "nobody did anything");
-            assert!(needs_effect(&attempt, "x") && !needs_effect(&attempt, "b"));
         }
-        assert_eq!(verdict(&Attempt::None, "x", true), TakeoverDecision::Run);
     }
 }

@@ -13,6 +13,7 @@ use crate::core::filter::type_check::Class;
 use crate::core::filter::value_type::ValueType;
 use crate::core::json::json_path::JsonPath;
 use crate::core::row::value::Value;
+use crate::core::schema::data_type::Sign;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
 #[derive(Clone, Debug)]
@@ -137,7 +138,7 @@ impl<'a> Inputs<'a> {
     fn crc32_column(&self, argument: &Expr) -> Option<usize> {
         let Expr::Column(name) = argument else { return None };
         let column = self.column(*name);
-        let is_plain = matches!(column.kind, ColumnKind::Int { .. }) && !is_zero_filled(&column.name, &self.table.create_sql);
+        let is_plain = matches!(column.kind, ColumnKind::Int { .. }) && !is_zero_filled(&column.name, self.table);
         is_plain.then(|| self.names[*name])
     }
 
@@ -156,14 +157,11 @@ fn is_utf8(column: &Column) -> bool {
 }
 
 /// Whether a column is declared `ZEROFILL`, so that the server pads its text with leading zeros.
-fn is_zero_filled(name: &str, create_sql: &str) -> bool {
-    let begin = format!("  {} ", name_sql(name));
-    let line = create_sql.lines().find_map(|line| line.strip_prefix(&begin));
-    line.is_some_and(|line| {
-        line.split([' ', ','])
-            .take(3)
-            .any(|word| word.eq_ignore_ascii_case("zerofill"))
-    })
+fn is_zero_filled(name: &str, table: &TableSchema) -> bool {
+    table
+        .definition
+        .column(name)
+        .is_some_and(|column| column.data_type.sign() == Sign::ZeroFill)
 }
 
 impl Input {

@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
-use crate::core::format::charset::{Charset, DEVIATIONS};
 use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::core::format::error::FormatError;
 use crate::core::format::geometry::Geometry;
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::temporal::{TemporalKind, TemporalValue};
 use crate::core::row::value::{Value, ValueError};
+use crate::core::sql::charset::{Charset, DEVIATIONS};
 use crate::core::table::schema::{Column, ColumnKind, TableName};
 
 /// A value that is not NULL, ready to be written.

@@ -1,11 +1,12 @@
-//! Column details that only the text of `SHOW CREATE TABLE` provides: the spelling of types, defaults and comments.
+//! The column details that record formats publish: the spelling of types, defaults and comments.
 //!
-//! If a column does not appear in that text, its description is derived from its `ColumnKind`.
+//! If a column is missing from the table's definition, its description is derived from its `ColumnKind`.
 
-use std::collections::BTreeMap;
+use data_encoding::HEXUPPER;
 
-use crate::core::sql::token::{Escapes, SqlToken, spanned};
-use crate::core::table::definition::{identifier_bytes, labels, split_definition, unquoted};
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::data_type::{DataType, Sign};
+use crate::core::schema::literal::{Literal, integer};
 use crate::core::table::schema::{Column, TableSchema};
 
 #[derive(Debug)]
@@ -18,26 +19,21 @@ pub(super) struct TableDeclaration {
 
 impl TableDeclaration {
     pub(crate) fn new(table: &TableSchema) -> Self {
-        let (lines, options) = split_definition(&table.create_sql).unwrap_or_default();
-        let named = lines
-            .into_iter()
-            .map(str::trim_start)
-            .filter_map(|line| line.split_at_checked(identifier_bytes(line)?));
-        let texts: BTreeMap<String, &str> = named.map(|(name, text)| (unquoted(name), text)).collect();
-        let column = |column: &Column| match texts.get(&column.name) {
-            Some(text) => ColumnDeclaration::parse(text),
-            None => ColumnDeclaration::parse(&column.kind.to_string()),
+        let definition = &table.definition;
+        let column = |column: &Column| {
+            definition
+                .column(&column.name)
+                .map_or_else(|| ColumnDeclaration::of_kind(column), ColumnDeclaration::new)
         };
-        let options = terms(options);
         Self {
             columns: table.columns.iter().map(column).collect(),
-            charset: term_after(&options, "CHARSET").map(str::to_owned),
-            comment: term_after(&options, "COMMENT").and_then(text_of),
+            charset: (!definition.columns.is_empty()).then(|| definition.collation.charset().to_owned()),
+            comment: definition.options.comment(),
         }
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ColumnDeclaration {
     /// The name of the type, such as `decimal`.
     pub base_type: String,
@@ -64,75 +60,53 @@ pub(super) enum DeclaredDefault {
 }
 
 impl ColumnDeclaration {
-    /// Parses the part of a column definition after the column name.
-    fn parse(text: &str) -> Self {
-        let terms = terms(text);
-        let sized_type = terms.first().copied().unwrap_or_default();
-        let (base_type, arguments) = sized_type.split_once('(').unwrap_or((sized_type, ""));
-        let mut numbers = arguments.split([',', ')']).map_while(|number| number.parse().ok()).fuse();
-        let attributes = [" unsigned", " zerofill"].into_iter();
-        let attributes: String = attributes.filter(|word| terms.contains(&word.trim_start())).collect();
+    fn new(column: &ColumnDefinition) -> Self {
+        let data_type = &column.data_type;
+        // MySQL 8.0 prints this type under its shorter name.
+        let respelled = |text: String| {
+            if *data_type == DataType::Geometry("geometrycollection") {
+                "geomcollection".into()
+            } else {
+                text
+            }
+        };
+        let base_type = respelled(data_type.name(column.is_binary()));
+        let attributes = match data_type.sign() {
+            Sign::Signed => "",
+            Sign::Unsigned => " unsigned",
+            Sign::ZeroFill => " unsigned zerofill",
+        };
+        let mut numbers = data_type.arguments().into_iter().map(|number| number as usize);
+        let default = match &column.default {
+            Some(ColumnDefault::Clock) => Some(DeclaredDefault::CurrentTimestamp),
+            Some(ColumnDefault::Literal(Literal::Bytes(bytes))) => Some(match (data_type, integer(bytes)) {
+                (DataType::Bit(_), Some(bits)) => DeclaredDefault::Text(format!("{bits:b}")),
+                _ => DeclaredDefault::Hex(HEXUPPER.encode(bytes)),
+            }),
+            Some(ColumnDefault::Literal(literal)) => Some(DeclaredDefault::Text(literal.text())),
+            _ => None,
+        };
         Self {
-            base_type: base_type.to_owned(),
             type_name: format!("{base_type}{attributes}").to_uppercase(),
-            full_type: format!("{sized_type}{attributes}"),
+            base_type,
+            full_type: respelled(column.type_sql()),
             length: numbers.next(),
             scale: numbers.next(),
-            default: term_after(&terms, "DEFAULT").and_then(DeclaredDefault::parse),
-            comment: term_after(&terms, "COMMENT").and_then(text_of),
-            is_auto_increment: terms.contains(&"AUTO_INCREMENT"),
-            has_on_update: term_after(&terms, "ON") == Some("UPDATE"),
+            default,
+            comment: column.options.comment(),
+            is_auto_increment: column.is_auto_increment,
+            has_on_update: column.has_on_update,
         }
     }
-}
 
-impl DeclaredDefault {
-    fn parse(term: &str) -> Option<Self> {
-        match term.strip_prefix("0x") {
-            Some(digits) => Some(Self::Hex(digits.to_owned())),
-            None if term.starts_with("CURRENT_TIMESTAMP") => Some(Self::CurrentTimestamp),
-            None if term.starts_with('(') => None,
-            None => text_of(term).map(Self::Text),
+    fn of_kind(column: &Column) -> Self {
+        let full_type = column.kind.to_string();
+        let base_type = full_type.split([' ', '(']).next().unwrap_or_default().to_owned();
+        Self {
+            type_name: base_type.to_uppercase(),
+            base_type,
+            full_type,
+            ..Self::default()
         }
-    }
-}
-
-/// Splits text at spaces and equals signs, except inside quotes or parentheses.
-fn terms(text: &str) -> Vec<&str> {
-    let mut terms: Vec<std::ops::Range<usize>> = Vec::new();
-    let mut depth = 0usize;
-    for (token, span) in spanned(text, Escapes::Strings) {
-        match terms.last_mut() {
-            _ if token == SqlToken::Other('=') => {}
-            Some(term) if depth > 0 || term.end == span.start => term.end = span.end,
-            _ => terms.push(span),
-        }
-        match token {
-            SqlToken::Other('(') => depth += 1,
-            SqlToken::Other(')') => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-    terms.into_iter().map(|span| &text[span]).collect()
-}
-
-fn term_after<'a>(terms: &[&'a str], keyword: &str) -> Option<&'a str> {
-    terms.iter().skip_while(|term| **term != keyword).nth(1).copied()
-}
-
-fn text_of(literal: &str) -> Option<String> {
-    labels(literal).pop()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignores_keywords_in_strings_and_expressions() {
-        let found = ColumnDeclaration::parse(" enum('a,1,) unsigned') DEFAULT (cast('1' as unsigned )) COMMENT 'DEFAULT ''x'''");
-        assert_eq!(found.full_type, "enum('a,1,) unsigned')");
-        assert_eq!((found.length, found.scale, found.default), (None, None, None));
-        assert_eq!(found.comment.as_deref(), Some("DEFAULT 'x'"));
     }
 }

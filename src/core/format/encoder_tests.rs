@@ -15,7 +15,7 @@ use crate::core::table::schema::{ColumnKind, Storage};
 
 const ID: SchemaId = SchemaId(0);
 
-/// Returns `s.t` with the key `c0` and the text `c1`. It has no `create_sql`.
+/// Returns `s.t` with the key `c0` and the text `c1`. It has no definition.
 fn table() -> TableSchema {
     table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::Text { length_bytes: 3 }], 1)
 }
@@ -190,9 +190,10 @@ fn adding_table_does_not_drop_its_database() {
     let mut encoder = Encoder::new(&RecordSpec::new("p"), &[named("a"), named("b")]).unwrap();
     let mut out = Vec::new();
     encoder.copy_begins(&[ID], &source(), &mut out).unwrap();
+    let create = named("a").definition.show(&TableName::new("s", "a"));
     assert_eq!(
         values_at(&out, "/ddl"),
-        json!(["DROP TABLE IF EXISTS `s`.`a`", "USE `s`", ""])
+        json!(["DROP TABLE IF EXISTS `s`.`a`", "USE `s`", create])
     );
 }
 
@@ -346,7 +347,8 @@ proptest! {
             raw.truncate(bytes.into());
         }
         let mut table = table_of(vec![kind], 1);
-        table.create_sql = format!("CREATE TABLE `t` (\n  `{name}` {name} DEFAULT '{name}'\n) {name}");
+        let sql = format!("CREATE TABLE `t` (`{name}` varchar(9) DEFAULT '{name}') COMMENT='{name}'");
+        table.definition = crate::core::schema::TableDefinition::parse(&sql, "s").unwrap_or_default().into();
         (table.name.table, table.columns[0].name) = (name.clone(), name);
         let changes = [Change::Insert { table: ID, after: RowLayout::new(&table).build(&[Some(&raw)]).unwrap() }];
         for (_, format) in RecordFormat::ALL {

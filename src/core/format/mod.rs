@@ -4,7 +4,6 @@
 //! format is an `envelope::Envelope`.
 
 mod canal;
-pub(crate) mod charset;
 mod column;
 mod debezium;
 mod declaration;

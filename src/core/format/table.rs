@@ -12,7 +12,6 @@ use crate::core::format::spec::{ColumnLists, Partitioning, RecordSpec};
 use crate::core::format::topic::TopicList;
 use crate::core::row::change::Row;
 use crate::core::row::layout::RowLayout;
-use crate::core::table::definition::{identifier_bytes, listed_columns, quoted};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// The raw bytes of each column of a row; `None` for NULL.
@@ -189,28 +188,18 @@ fn own_key(table: &TableSchema) -> Vec<usize> {
     match &table.key {
         None => Vec::new(),
         Some(key) if key.index == "PRIMARY" => key.columns.clone(),
-        Some(key) => table
-            .create_sql
-            .lines()
-            .find_map(|line| unique_key(table, line))
-            .unwrap_or_else(|| key.columns.clone()),
+        Some(key) => {
+            let ordinal = |name: &str| {
+                table
+                    .columns
+                    .iter()
+                    .position(|column| column.name == name && !column.is_nullable)
+            };
+            let mut unique = table.definition.indexes.iter().filter(|index| index.is_unique());
+            let first = unique.find_map(|index| index.whole_columns()?.into_iter().map(ordinal).collect());
+            first.unwrap_or_else(|| key.columns.clone())
+        }
     }
-}
-
-/// Returns the column ordinals of the unique key on a line of `SHOW CREATE TABLE`; `None` unless the line is a unique key on
-/// whole `NOT NULL` columns.
-fn unique_key(table: &TableSchema, line: &str) -> Option<Vec<usize>> {
-    let named = line.strip_prefix("  UNIQUE KEY ")?;
-    let list = &named[identifier_bytes(named)?..];
-    let names = listed_columns(list);
-    let is_whole = list.contains(&format!("{})", quoted(names.last()?)));
-    let ordinal = |name: &String| {
-        table
-            .columns
-            .iter()
-            .position(|column| column.name == *name && !column.is_nullable)
-    };
-    is_whole.then(|| names.iter().map(ordinal).collect())?
 }
 
 fn full_name(name: &TableName) -> String {

@@ -93,7 +93,6 @@ pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, Strin
 
 #[cfg(test)]
 mod tests {
-    use crate::core::stream::schema_change::RowEffect;
     use proptest::prelude::*;
 
     use super::*;
@@ -112,12 +111,7 @@ mod tests {
         let known = table_with_key();
         let name = table_with_key().name;
         let known = [known];
-        let execute = || {
-            vec![DdlStep::Execute {
-                table: name.clone(),
-                rows: RowEffect::Derived,
-            }]
-        };
+        let execute = || vec![DdlStep::Execute { table: name.clone() }];
         assert!(ddl_without_effect(&ddl(DdlKind::AlterTable, execute()), &known).is_err());
         assert!(ddl_without_effect(&ddl(DdlKind::CreateIndex, execute()), &known).is_ok());
         let renamed = DdlStep::Rename {

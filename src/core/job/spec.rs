@@ -446,6 +446,13 @@ pub enum StartPoint {
     Time(u64),
 }
 
+impl StartPoint {
+    /// Whether the job names its position, which may lie in the past.
+    pub fn is_explicit(&self) -> bool {
+        matches!(self, Self::Gtid(_) | Self::File(_) | Self::Time(_))
+    }
+}
+
 /// A constraint as written in the job file. `core::placement::constraint` compiles and evaluates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Constraint {

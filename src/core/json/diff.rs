@@ -3,6 +3,7 @@
 //! The list is read from a value that begins with `image::JSON_CHANGES`, and `mysql::sink::rows::statement` turns it into SQL.
 //! All lengths are checked, so corrupt bytes produce an error. The format is the server's `Json_diff_vector` (sql/json_diff.cc).
 
+use crate::core::json::tree::JsonTree;
 use crate::core::row::value::ValueError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,82 @@ pub fn read(mut bytes: &[u8]) -> Result<Vec<JsonDiff<'_>>, ValueError> {
         diffs.push(next(&mut bytes).ok_or(ValueError::Content("a partial JSON update"))?);
     }
     Ok(diffs)
+}
+
+/// Returns the binary document that results from applying `changes`, as for `read`, to `document`.
+///
+/// # Errors
+/// The bytes are malformed, or a path does not fit the document.
+pub(crate) fn apply(document: &[u8], changes: &[u8]) -> Result<Vec<u8>, ValueError> {
+    let mut tree = JsonTree::decode(document)?;
+    for diff in read(changes)? {
+        let value = JsonTree::decode(diff.value)?;
+        let applied = diff
+            .path
+            .strip_prefix('$')
+            .and_then(|path| apply_at(&mut tree, path, diff.operation, value));
+        applied.ok_or(ValueError::Content("a partial JSON update that fits the document"))?;
+    }
+    Ok(tree.encode())
+}
+
+/// Applies one change at `path`, which is relative to `tree`.
+fn apply_at(mut tree: &mut JsonTree, mut path: &str, operation: JsonOperation, value: JsonTree) -> Option<()> {
+    while !path.is_empty() {
+        if let Some(element) = path.strip_prefix('[') {
+            let index;
+            (index, path) = element.split_once(']')?;
+            let JsonTree::Array(elements) = tree else {
+                // Any other value counts as an array that contains itself.
+                element_index(index, 1).filter(|at| *at == 0)?;
+                continue;
+            };
+            let at = element_index(index, elements.len())?;
+            match (operation, path) {
+                (JsonOperation::Insert, "") => elements.insert(at.min(elements.len()), value),
+                (JsonOperation::Remove, "") if at < elements.len() => drop(elements.remove(at)),
+                _ => {
+                    tree = elements.get_mut(at)?;
+                    continue;
+                }
+            }
+        } else {
+            let name;
+            (name, path) = member_name(path.strip_prefix('.')?)?;
+            let JsonTree::Object(members) = tree else { return None };
+            let found = members.binary_search_by(|(key, _)| (key.len(), key).cmp(&(name.len(), &name)));
+            match (operation, path) {
+                (JsonOperation::Insert, "") => members.insert(found.err()?, (name, value)),
+                (JsonOperation::Remove, "") => drop(members.remove(found.ok()?)),
+                _ => {
+                    tree = &mut members[found.ok()?].1;
+                    continue;
+                }
+            }
+        }
+        return Some(());
+    }
+    (operation == JsonOperation::Replace).then(|| *tree = value)
+}
+
+/// Resolves an index such as `2`, `last` or `last-1` in an array of `length` elements.
+fn element_index(index: &str, length: usize) -> Option<usize> {
+    match index.strip_prefix("last") {
+        None => index.parse().ok(),
+        Some("") => length.checked_sub(1),
+        Some(offset) => length.checked_sub(1)?.checked_sub(offset.strip_prefix('-')?.parse().ok()?),
+    }
+}
+
+/// Splits a path into its leading member name, which may be a JSON string, and the rest.
+fn member_name(path: &str) -> Option<(String, &str)> {
+    if path.starts_with('"') {
+        let mut strings = serde_json::Deserializer::from_str(path).into_iter::<String>();
+        let name = strings.next()?.ok()?;
+        return Some((name, &path[strings.byte_offset()..]));
+    }
+    let (name, rest) = path.split_at(path.find(['.', '[']).unwrap_or(path.len()));
+    Some((name.to_owned(), rest))
 }
 
 fn next<'a>(bytes: &mut &'a [u8]) -> Option<JsonDiff<'a>> {

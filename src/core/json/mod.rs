@@ -3,5 +3,6 @@
 pub mod diff;
 pub(crate) mod json_path;
 pub(crate) mod scalar_order;
+pub(crate) mod stored_text;
 pub mod text;
 pub mod tree;

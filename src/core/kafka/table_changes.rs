@@ -6,9 +6,11 @@
 use crate::core::ddl::online_change::mismatch_reason;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
+use crate::core::schema::change::TableChange;
+use crate::core::schema::safety::{Circumstances, row_risk};
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
-use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, key_differs};
+use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement, key_differs};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -43,6 +45,36 @@ pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) ->
     Ok((after, copied))
 }
 
+/// Whether a consumer that repeats the change on a server like the source may get other rows than the source has.
+fn has_unpredictable_rows(step: &DdlStep, ddl: &Ddl, outcome: &DdlOutcome, old: &TableSchema, new: &TableSchema) -> bool {
+    let is_by_tool = matches!(step, DdlStep::Swap { .. });
+    let is_mismatched = |ghost| {
+        outcome
+            .catalog()
+            .ghost(ghost)
+            .is_none_or(|ghost| mismatch_reason(ghost, old, new).is_some())
+    };
+    let change = TableChange {
+        before: &old.definition,
+        after: &new.definition,
+        intent: &ddl.intent,
+    };
+    let circumstances = Circumstances {
+        session: &ddl.session,
+        target: ddl.session.server,
+        is_by_tool,
+        // Consumers can number the rows in a column that they have, but get a new column only from new records.
+        has_all_rows: !new
+            .definition
+            .columns
+            .iter()
+            .any(|column| column.is_auto_increment && change.origin(&column.name).is_none()),
+        plain_columns: &[],
+        omitted_columns: &new.omitted_columns(),
+    };
+    matches!(step, DdlStep::Swap { ghost, .. } if is_mismatched(ghost)) || row_risk(change, circumstances).is_some()
+}
+
 /// Applies one step, and returns the tables that must be copied again. A table must be copied again if the step changed its
 /// rows, or if its key or topic changed while it was only partially copied.
 fn apply(
@@ -52,33 +84,14 @@ fn apply(
     before: &Progress,
     wanted: &TableSelector,
 ) -> Result<Vec<TableName>, Vec<Fault>> {
-    let defined = match &ddl.resolution {
-        Some(DdlResolution::Known(table)) => table.as_deref().cloned(),
-        _ => None,
-    };
+    let defined = ddl.resolved_table().cloned();
     let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
     let mut copied = Vec::new();
     match (step, defined) {
         (DdlStep::Create { .. }, Some(table)) => outcome.put(table),
         (DdlStep::Execute { table: name, .. } | DdlStep::Swap { table: name, .. }, Some(new)) => {
             let has_other_rows = outcome.table(name).is_some_and(|old| {
-                let is_unknown = match step {
-                    DdlStep::Swap { ghost, .. } => outcome
-                        .catalog()
-                        .ghost(ghost)
-                        .is_none_or(|ghost| mismatch_reason(ghost, old, &new).is_some()),
-                    DdlStep::Execute {
-                        rows: RowEffect::Renumbered,
-                        ..
-                    } => old.key.is_none(),
-                    step => !matches!(
-                        step,
-                        DdlStep::Execute {
-                            rows: RowEffect::Derived,
-                            ..
-                        }
-                    ),
-                };
+                let is_unknown = has_unpredictable_rows(step, ddl, outcome, old, &new);
                 is_unknown || (is_half_copied(name) && key_differs(old, &new))
             });
             copied.extend(has_other_rows.then(|| name.clone()));
@@ -102,7 +115,7 @@ fn apply(
         (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
         (DdlStep::Truncate { table }, _) => outcome.invalidate_ghosts(table),
         (DdlStep::AlterSchema { schema, collation }, _) => outcome.set_collation(schema, collation),
-        (DdlStep::Catalog(change), defined) => outcome.note(change, ddl, defined),
+        (DdlStep::Catalog(change), _) => outcome.note(change, ddl),
         (DdlStep::Repoint { .. }, _) | (DdlStep::Create { .. } | DdlStep::Execute { .. } | DdlStep::Swap { .. }, None) => {}
     }
     Ok(copied)

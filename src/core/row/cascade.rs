@@ -12,7 +12,7 @@ use crate::core::row::change::Change;
 use crate::core::row::image::PartialRow;
 use crate::core::row::key::KeyOrder;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::table::definition::{cascading_keys, listed_columns};
+use crate::core::schema::constraint::{ForeignKey, ReferenceAction};
 use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
 
 /// The cascade relationships among the tables of a job.
@@ -94,32 +94,30 @@ struct Rules<'a> {
     child: &'a TableSchema,
     key: &'a Cascade,
     columns: Vec<String>,
-    on_delete: &'a str,
-    on_update: &'a str,
+    on_delete: Option<ReferenceAction>,
+    on_update: Option<ReferenceAction>,
 }
 
 impl<'a> Rules<'a> {
     fn new(child: &'a TableSchema, key: &'a Cascade) -> Self {
-        let mut keys = cascading_keys(&child.create_sql).into_iter();
-        let text = keys.find(|(name, _)| *name == key.constraint).map_or("", |(_, text)| text);
-        let rule = |event: &str| text.rsplit_once(')').and_then(|(_, rules)| rules.split_once(event));
+        let found = child.definition.cascading_keys().find(|own| own.name == key.constraint);
+        let [on_delete, on_update] = found.map(ForeignKey::effects).unwrap_or_default();
         Self {
             child,
             key,
-            columns: listed_columns(text),
-            on_delete: rule("ON DELETE ").map_or("", |(_, rule)| rule),
-            on_update: rule("ON UPDATE ").map_or("", |(_, rule)| rule),
+            columns: found.map(|own| own.columns.clone()).unwrap_or_default(),
+            on_delete,
+            on_update,
         }
     }
 
     /// Returns the effect on the child's rows; `None` if there is none.
     fn child_effect(&self, parent: &RowImpact) -> Option<RowImpact> {
-        let is_changing = |rule: &str| rule.starts_with("CASCADE") || rule.starts_with("SET ");
         let is_referenced = |column: &String| self.key.columns.iter().any(|other| other.eq_ignore_ascii_case(column));
         match parent {
-            RowImpact::Gone if self.on_delete.starts_with("CASCADE") => Some(RowImpact::Gone),
-            RowImpact::Gone if is_changing(self.on_delete) => Some(RowImpact::Changed(self.columns.clone())),
-            RowImpact::Changed(columns) if is_changing(self.on_update) && columns.iter().any(is_referenced) => {
+            RowImpact::Gone if self.on_delete == Some(ReferenceAction::Cascade) => Some(RowImpact::Gone),
+            RowImpact::Gone if self.on_delete.is_some() => Some(RowImpact::Changed(self.columns.clone())),
+            RowImpact::Changed(columns) if self.on_update.is_some() && columns.iter().any(is_referenced) => {
                 Some(RowImpact::Changed(self.columns.clone()))
             }
             RowImpact::Gone | RowImpact::Changed(_) => None,
@@ -164,14 +162,11 @@ fn find_missed_table<'a>(
 /// Returns the columns of each cascading foreign key that refers to the table's own key. Returns `None` if a self-referencing
 /// foreign key refers to other columns, or if the table's keys can be ordered only by the server (`KeyOrder::Server`).
 pub(crate) fn self_references(table: &TableSchema) -> Option<Vec<Vec<usize>>> {
-    let keys = cascading_keys(&table.create_sql);
     let columns_of = |cascade: &Cascade| {
         let is_to_key = cascade.columns.iter().map(|name| name.to_lowercase()).eq(table.key_names());
-        let (_, text) = keys
-            .iter()
-            .find(|(name, _)| *name == cascade.constraint)
-            .filter(|_| is_to_key && KeyOrder::of(table) == KeyOrder::Rust)?;
-        listed_columns(text)
+        let key = table.definition.cascading_keys().find(|key| key.name == cascade.constraint);
+        key.filter(|_| is_to_key && KeyOrder::of(table) == KeyOrder::Rust)?
+            .columns
             .iter()
             .map(|name| table.columns.iter().position(|column| column.name == *name))
             .collect()
@@ -297,9 +292,9 @@ mod tests {
     /// Builds tables with one foreign key each, from tuples of table name, parent name and referential actions.
     fn defined(tables: &[(&str, &str, &str)]) -> Vec<TableSchema> {
         let made = |(of, parent, rules): &(&str, &str, &str)| TableSchema {
-            create_sql: format!(
+            definition: crate::core::table::schema::parsed(&format!(
                 "CREATE TABLE `{of}` (\n  `c0` year,\n  `c1` year,\n  CONSTRAINT `fk` FOREIGN KEY (`c1`) REFERENCES `{parent}` (`c0`) {rules}\n) ENGINE=InnoDB"
-            ),
+            )),
             ..table(of, &[(parent, "c0")])
         };
         tables.iter().map(made).collect()

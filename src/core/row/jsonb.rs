@@ -17,6 +17,8 @@ pub(crate) const DEPTH_MAX: usize = 100;
 /// times reaches the limit.
 const TEXT_TIMES_MAX: usize = 16;
 const TEXT_BYTES_BASE: usize = 4096;
+/// The server breaks base64 text into lines of 76 characters, which encode this many bytes.
+const BASE64_LINE_BYTES: usize = 57;
 
 /// The type codes that appear in the first byte of a value.
 pub(crate) mod kinds {
@@ -240,7 +242,8 @@ impl Walker {
             TYPE_TIME => self.time(time(value)?),
             kind => {
                 write!(self.text, "\"base64:type{kind}:").expect("writing to a String cannot fail");
-                data_encoding::BASE64.encode_append(value, &mut self.text);
+                let lines = value.chunks(BASE64_LINE_BYTES).map(|line| data_encoding::BASE64.encode(line));
+                self.text.push_str(&lines.collect::<Vec<_>>().join("\\n"));
                 self.text.push('"');
             }
         }
@@ -288,15 +291,31 @@ pub(crate) fn time(bytes: &[u8]) -> Result<TimeValue, ValueError> {
 }
 
 /// Returns the shortest text that parses back to this number. Like the server's `my_gcvt`, it uses an exponent if there would be
-/// at least 16 digits before the decimal point or at least 15 leading zeros after it.
+/// at least 16 digits before the decimal point and none after it, or at least 15 leading zeros after it.
 fn double_text(double: f64) -> String {
-    let text = format!("{double:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    if !matches!(exponent.parse(), Ok(-15..=14)) {
-        return format!("{digits}e{exponent}");
+    let shortest = format!("{double:e}");
+    let precision = shortest
+        .bytes()
+        .take_while(|byte| *byte != b'e')
+        .filter(u8::is_ascii_digit)
+        .count()
+        - 1;
+    // If two shortest texts are equally close, the server chooses the even one. Rust does that only when given a precision.
+    let even = format!("{double:.precision$e}");
+    let text = if even.parse() == Ok(double) { even } else { shortest };
+    let Some((mantissa, exponent)) = text.split_once('e') else {
+        return text;
+    };
+    let sign = if double.is_sign_negative() { "-" } else { "" };
+    let digits = mantissa.replace(['-', '.'], "");
+    let exponent: isize = exponent.parse().unwrap_or_default();
+    let places = exponent.unsigned_abs();
+    match exponent {
+        -15..0 => format!("{sign}0.{}{digits}", "0".repeat(places - 1)),
+        0.. if places < precision => format!("{sign}{}.{}", &digits[..=places], &digits[places + 1..]),
+        0..=14 => format!("{sign}{digits}{}.0", "0".repeat(places - precision)),
+        _ => text,
     }
-    let text = format!("{double}");
-    if text.contains('.') { text } else { text + ".0" }
 }
 
 fn micros(packed: u64) -> u32 {

@@ -7,8 +7,8 @@ use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::scope::selection::{SelectedTable, TableRule};
 use crate::core::scope::selector::TableSelector;
-use crate::core::table::foreign_key;
-use crate::core::table::mapping::{MappedColumn, TableMap, definition, is_same};
+use crate::core::sql::name::is_same_name;
+use crate::core::table::mapping::{MappedColumn, TableMap, definition};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Returns a table's mapping; `None` if the table is replicated unchanged.
@@ -36,7 +36,7 @@ pub(crate) fn map_without(
     let mut faults = Vec::new();
     let columns = columns(table, chosen, left_out, &mut faults);
     faults.extend(check_disjoint(table, &columns, chosen));
-    let parents = foreign_key::parents(table);
+    let parents = table.definition.parents().into_iter().cloned().collect::<Vec<_>>();
     let on_target = |parent: &TableName| {
         Some((
             parent.clone(),
@@ -101,7 +101,7 @@ fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], fau
         }
     }
     if rule.columns.is_empty() {
-        let travels = |at: &usize| !left_out.iter().any(|name| is_same(name, &table.columns[*at].name));
+        let travels = |at: &usize| !left_out.iter().any(|name| is_same_name(name, &table.columns[*at].name));
         named.extend((0..table.columns.len()).filter(travels));
     }
     for old in rule.to.columns.keys() {
@@ -115,12 +115,12 @@ fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], fau
     }
     let new_name = |at: usize| {
         let old = &table.columns[at].name;
-        let renamed = rule.to.columns.iter().find(|(name, _)| is_same(name, old));
+        let renamed = rule.to.columns.iter().find(|(name, _)| is_same_name(name, old));
         renamed.map_or_else(|| old.clone(), |(_, new)| new.clone())
     };
     let columns: Vec<MappedColumn> = named.into_iter().map(|at| MappedColumn { at, name: new_name(at) }).collect();
     for (at, column) in columns.iter().enumerate() {
-        if columns[..at].iter().any(|other| is_same(&other.name, &column.name)) {
+        if columns[..at].iter().any(|other| is_same_name(&other.name, &column.name)) {
             faults.push(mapping_fault(
                 table,
                 format!("two columns named `{}` on the target", column.name),
@@ -170,10 +170,10 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
             "correct `where` in the table's [[tables]] entry",
         ));
     }
-    if let Err(reason) = definition(table, map) {
+    if let Err(reason) = definition(table, Some(map)) {
         faults.push(mapping_fault(
             table,
-            reason,
+            reason.0,
             "columns whose definitions refer only to selected columns",
         ));
     }
@@ -207,7 +207,7 @@ fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &Select
 }
 
 fn ordinal(table: &TableSchema, name: &str) -> Option<usize> {
-    table.columns.iter().position(|column| is_same(&column.name, name))
+    table.columns.iter().position(|column| is_same_name(&column.name, name))
 }
 
 fn column_names(table: &TableSchema) -> String {
@@ -235,9 +235,10 @@ mod tests {
         let column = |name| Column::new(name, ColumnKind::INT);
         let columns = ["id", "total", "note"].map(column).into();
         TableSchema {
-            create_sql: "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \
-                         KEY `n` (`note`)\n) ENGINE=InnoDB"
-                .into(),
+            definition: crate::core::table::schema::parsed(
+                "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \
+                         KEY `n` (`note`)\n) ENGINE=InnoDB",
+            ),
             ..TableSchema::new(TableName::new("shop", "orders"), columns, 1)
         }
     }
@@ -281,8 +282,8 @@ mod tests {
         assert_eq!(names, ["amount", "id"]);
         assert_eq!(target.key.as_ref().expect("has a key").columns, [1]);
         assert_eq!(
-            target.create_sql,
-            "CREATE TABLE `orders` (\n  `amount` int,\n  `id` int NOT NULL,\n  PRIMARY KEY (`id`)\n) ENGINE=InnoDB"
+            target.definition,
+            crate::core::table::schema::parsed("CREATE TABLE `orders` (`amount` int, `id` int NOT NULL, PRIMARY KEY (`id`))")
         );
     }
 

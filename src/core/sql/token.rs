@@ -149,42 +149,6 @@ pub fn characters(text: &[u8], client_collation: u16) -> Option<String> {
     (at == text.len()).then_some(found)
 }
 
-/// Whether the server and the `characters` function would agree on the character boundaries in this text. They can disagree
-/// because the server ends a character early at an invalid continuation byte, and skips only one byte after a backslash.
-pub(crate) fn is_unambiguous(text: &[u8], client_collation: u16) -> bool {
-    let Some(bytes) = encoding_of(client_collation) else {
-        return text.is_ascii();
-    };
-    let is_big5 = matches!(client_collation, 1 | 84);
-    let mut rest = text;
-    while let Some(&first) = rest.first() {
-        let Some((character, after)) = rest.split_at_checked(length(bytes, first, rest.get(1).copied())) else {
-            return false;
-        };
-        let is_valid = match (*character.get(1).unwrap_or(&0), character.len()) {
-            (_, 1) => first != b'\\' || after.first().is_none_or(|next| length(bytes, *next, None) == 1),
-            (_, 4) => first < 0xff && (0x81..0xff).contains(&character[2]) && character[3].is_ascii_digit(),
-            (0x40..=0x7e, 2) if bytes != Encoding::Ujis && (is_big5 || bytes != Encoding::Double(0xa1)) => {
-                first <= if is_big5 { 0xf9 } else { 0xfe }
-            }
-            _ => {
-                first < 0xff
-                    && character[1..]
-                        .iter()
-                        .all(|byte| !byte.is_ascii() || byte.is_ascii_alphabetic())
-            }
-        };
-        // An invalid character is harmless if it contains no ASCII byte and is not followed by a possible continuation byte.
-        // The server then starts a new character at the same place as this function.
-        let is_harmless = !character.iter().any(u8::is_ascii) && after.first().is_none_or(|next| *next < b'0');
-        if !is_valid && !is_harmless {
-            return false;
-        }
-        rest = after;
-    }
-    true
-}
-
 /// Returns the length in bytes of the character that starts with `first`.
 fn length(bytes: Encoding, first: u8, second: Option<u8>) -> usize {
     match bytes {

@@ -36,8 +36,8 @@ pub struct GhostTable {
     /// Columns that were dropped or renamed in the ghost table, under both their old and new names. The tools differ in whether
     /// they copy such columns.
     pub touched_columns: Vec<String>,
-    /// Whether the ghost table's rows may differ from the original's. Either the original was altered or truncated after the
-    /// ghost table was created, or the new definition has values that only the source can compute.
+    /// Whether the ghost table's rows may differ from the original's. That is so if the original was altered or truncated
+    /// after the ghost table was created, or if someone other than the tool altered the ghost table.
     pub is_outdated: bool,
     /// Whether the original table no longer exists on the source. This happens when the tool swaps the tables in two
     /// statements and has run only the first.
@@ -75,10 +75,6 @@ pub enum CatalogChange {
     GhostTool {
         ghost: TableName,
         tool: Option<OnlineTool>,
-    },
-    /// The target cannot compute the values of a column that was added to the ghost table.
-    GhostOutdated {
-        ghost: TableName,
     },
     OriginalGone {
         ghost: TableName,

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
 use crate::core::redactable::Redactable;
-use crate::core::sql::token::ParseMode;
+use crate::core::schema::change::ChangeIntent;
+pub use crate::core::schema::session::DdlSession;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
@@ -15,10 +16,6 @@ use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
-
-/// The client collation that is assumed if the binlog event names none: utf8mb4_0900_ai_ci. It is only a fallback, because
-/// servers log the actual collation with every DDL statement.
-const CLIENT_COLLATION: u16 = 255;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ddl {
@@ -48,19 +45,25 @@ pub struct Ddl {
     /// For `DdlStep::Swap`: how many rows the log shows being written to the ghost table. `None` if not all were counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ghost_rows: Option<u64>,
-    /// The indexes that the altered table currently has on the source. `None` if the statement alters no such table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub indexes: Option<Vec<String>>,
+    /// What the statement does beyond the definition in `resolution`.
+    #[serde(default)]
+    pub intent: ChangeIntent,
     /// The servers that the statement passed through before the source.
     #[serde(default, skip_serializing_if = "Origin::is_local")]
     pub origin: Origin,
     /// Who executed the statement. `None` unless the sink publishes this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<LogAuthor>,
-    /// The resulting table definition, computed by the source task for a sink that cannot execute statements. `None` for
-    /// other sinks.
+    /// The resulting table definition, which the source task computes. `None` until it has done so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<DdlResolution>,
+}
+
+/// Returns the start of a statement, on one line.
+pub(crate) fn excerpt(statement: &[u8]) -> Redactable {
+    let text = String::from_utf8_lossy(&statement[..statement.len().min(800)]);
+    let text: String = text.chars().take(200).collect();
+    Redactable::sensitive(one_line(&text))
 }
 
 /// A kind of change, as job.toml names it.
@@ -110,22 +113,20 @@ impl DdlKind {
     }
 }
 
-/// The definition that a statement gives its table or ghost table (docs/algorithms/kafka.md#definitions).
+/// The definition that a statement gives its table or ghost table (docs/algorithms/ddl.md#definitions).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DdlResolution {
     /// `None` if the statement defines no table.
     Known(Option<Box<TableSchema>>),
-    /// The statement could not be interpreted. Instead, the steps copy this table again, once an operator approves.
+    /// The statement could not be interpreted. Instead, the steps copy this table again. A Kafka job waits for an operator first.
     Unknown(TableName),
 }
 
 impl Ddl {
     /// The statement for display: one line of at most 200 characters.
     pub fn excerpt(&self) -> Redactable {
-        let text = String::from_utf8_lossy(&self.statement[..self.statement.len().min(800)]);
-        let text: String = text.chars().take(200).collect();
-        Redactable::sensitive(one_line(&text))
+        excerpt(&self.statement)
     }
 
     /// A short description, such as `ALTER TABLE shop.orders`. If the statement does not concern a single table, the start of its
@@ -169,14 +170,12 @@ impl Ddl {
         })
     }
 
-    /// Returns the table that the statement alters, if the statement may change its indexes.
-    pub fn indexed_table(&self) -> Option<&TableName> {
-        let text = self.statement.to_ascii_uppercase();
-        let speaks_of = |word: &[u8]| text.windows(word.len()).any(|part| part == word);
-        self.steps.iter().find_map(|step| match step {
-            DdlStep::Execute { table, .. } if speaks_of(b"KEY") || speaks_of(b"INDEX") || speaks_of(b"UNIQUE") => Some(table),
+    /// Returns the definition that the statement gives its table or ghost table, if it is known.
+    pub fn resolved_table(&self) -> Option<&TableSchema> {
+        match &self.resolution {
+            Some(DdlResolution::Known(table)) => table.as_deref(),
             _ => None,
-        })
+        }
     }
 
     /// Whether this statement must wait until the table's deferred indexes are built. Even a statement that drops the table
@@ -189,51 +188,6 @@ impl Ddl {
             }
             _ => step.tables().contains(&table),
         })
-    }
-}
-
-/// The session settings that determined how the source interpreted the statement.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DdlSession {
-    /// Default schema; empty if there is none.
-    pub default_schema: String,
-    /// `sql_mode` as a number.
-    pub sql_mode: u64,
-    /// Numbers of the collations of `character_set_client`, `collation_connection` and `collation_server`.
-    pub collations: Option<[u16; 3]>,
-    /// `default_collation_for_utf8mb4`.
-    pub utf8mb4_collation: Option<u16>,
-    /// The default collation for utf8mb3, from MariaDB's `character_set_collations`.
-    pub utf8mb3_collation: Option<u16>,
-    /// The statement's timestamp in microseconds since the Unix epoch. If the statement adds a column that defaults to
-    /// `CURRENT_TIMESTAMP`, existing rows get this value.
-    pub timestamp_us: u64,
-    /// `time_zone`, if the statement depends on it. `SYSTEM` differs from host to host, so the reader replaces it with that
-    /// zone's offset (`mysql::source::binlog::system_zone`).
-    pub time_zone: Option<String>,
-    /// `explicit_defaults_for_timestamp`, when the statement defines a TIMESTAMP column.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub explicit_timestamps: Option<bool>,
-    /// `lc_time_names` as a number; `None` if it is en_US.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub time_names: Option<u16>,
-    /// `auto_increment_increment` and `auto_increment_offset`; `None` if both are 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auto_increment: Option<[u16; 2]>,
-    /// `foreign_key_checks` was off.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ignores_foreign_keys: bool,
-    /// The statement is in MariaDB's dialect.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_mariadb: bool,
-}
-
-impl DdlSession {
-    pub fn parse_mode(&self) -> ParseMode {
-        ParseMode {
-            sql_mode: self.sql_mode,
-            client_collation: self.collations.map_or(CLIENT_COLLATION, |collations| collations[0]),
-        }
     }
 }
 
@@ -251,11 +205,11 @@ pub enum DdlStep {
     /// The statement alters this table.
     Execute {
         table: TableName,
-        rows: RowEffect,
     },
     /// The statement exchanges the rows of a partition of `table` with those of `with`.
     Exchange {
         table: TableName,
+        partition: String,
         with: TableName,
     },
     /// A ghost table replaces the table.
@@ -307,7 +261,7 @@ impl DdlStep {
         match self {
             Self::Create { table, like, .. } => [table].into_iter().chain(like).collect(),
             Self::Repoint { pairs } => pairs.iter().map(|(from, _)| from).collect(),
-            Self::Exchange { table, with } => vec![table, with],
+            Self::Exchange { table, with, .. } => vec![table, with],
             Self::Rename { moved, .. } => moved.iter().map(|(from, _)| from).collect(),
             Self::Execute { table, .. }
             | Self::Swap { table, .. }
@@ -317,34 +271,6 @@ impl DdlStep {
             | Self::Replace { table, .. } => vec![table],
             Self::Catalog(CatalogChange::GhostCreated { like, .. }) => like.iter().collect(),
             Self::Catalog(_) | Self::AlterSchema { .. } => Vec::new(),
-        }
-    }
-}
-
-/// What an `ALTER TABLE` does to the existing rows, from the most to the least predictable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum RowEffect {
-    /// Each row's new values are computed from its old values alone.
-    Derived,
-    /// An existing column becomes `AUTO_INCREMENT`. Rows in which it is 0 or NULL are numbered in clustered index order.
-    Renumbered,
-    /// A new `AUTO_INCREMENT` column is added, which numbers all rows in clustered index order.
-    Numbered,
-    /// The new values depend on the source's session or host.
-    Unpredictable,
-}
-
-impl RowEffect {
-    /// Whether the table must be copied again, because the target would compute different rows than the source. For example,
-    /// two servers may number the rows of a keyless table in a different order.
-    pub fn needs_copy(self, table: &TableSchema, has_all_rows: bool) -> bool {
-        let has_order = table.key.is_some() && table.is_innodb();
-        match self {
-            Self::Derived => false,
-            Self::Renumbered => !has_order,
-            Self::Numbered => !has_order || !has_all_rows,
-            Self::Unpredictable => true,
         }
     }
 }
@@ -409,7 +335,7 @@ pub(crate) mod tests {
             schema_collation: None,
             has_unlogged_cascades: false,
             ghost_rows: None,
-            indexes: None,
+            intent: ChangeIntent::default(),
             origin: Origin::default(),
         }
     }

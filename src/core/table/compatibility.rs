@@ -51,9 +51,23 @@ pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     }
 }
 
+/// Whether two types are equal, or may be one SQL type as MySQL and MariaDB store it.
+fn is_same_type(wanted: &ColumnKind, found: &ColumnKind) -> bool {
+    wanted == found
+        || is_vector_pair(wanted, found)
+        || matches!((wanted, found), (ColumnKind::Json, ColumnKind::Text { length_bytes: 4 }))
+}
+
+/// MariaDB stores a VECTOR as a VARBINARY. Both servers reject a value that is too long or is not a vector.
+fn is_vector_pair(wanted: &ColumnKind, found: &ColumnKind) -> bool {
+    use ColumnKind::{VarBinary, Vector};
+    matches!((wanted, found), (Vector, VarBinary { .. }) | (VarBinary { .. }, Vector))
+}
+
 /// Whether the target table has extra columns or different column types, although it can store every source row.
 pub(crate) fn is_wider(wanted: &[Column], found: &[Column]) -> bool {
-    let is_other = |(one, other): (&Column, &Column)| one.kind != other.kind || one.is_nullable != other.is_nullable;
+    let is_other =
+        |(one, other): (&Column, &Column)| !is_same_type(&one.kind, &other.kind) || one.is_nullable != other.is_nullable;
     wanted.len() != found.len() || wanted.iter().zip(found).any(is_other)
 }
 
@@ -88,7 +102,12 @@ pub(crate) fn column_differences(wanted: &[Column], found: &[Column], needed: &[
 
 fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
     let name = &wanted.name;
-    if !can_store(&found.kind, &wanted.kind) {
+    if let (ColumnKind::Text { .. }, ColumnKind::Json) = (&wanted.kind, &found.kind) {
+        return Some(format!(
+            "column `{name}` of type json, which cannot keep the source's text unchanged (make it LONGTEXT on the target)"
+        ));
+    }
+    if !can_store(&found.kind, &wanted.kind) && !is_vector_pair(&wanted.kind, &found.kind) {
         return Some(format!(
             "column `{name}` of type {}, although its type on the source is {}",
             found.kind, wanted.kind

@@ -5,12 +5,15 @@
 //! converts rows to that form before they are sent.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::schema::safety::unportable_columns;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::{TableDefinition, Unsupported};
+use crate::core::sql::name::{has_name, is_same_name};
 use crate::core::stable_hash::hash64;
-use crate::core::table::definition::{self, Columns};
-use crate::core::table::foreign_key::with_parents;
 use crate::core::table::reshape;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
@@ -66,11 +69,6 @@ impl TableMap {
     pub fn has_all_rows(&self) -> bool {
         self.filter.is_none() && self.skip.is_empty() && !self.merge
     }
-
-    /// Whether this source column is an ordinary column on the target, even if it is generated on the source.
-    pub fn is_plain(&self, column: &str) -> bool {
-        self.plain_columns.iter().any(|name| is_same(name, column))
-    }
 }
 
 impl TableSchema {
@@ -84,9 +82,45 @@ impl TableSchema {
         self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
     }
 
-    /// Whether the source's table is InnoDB. Other engines ignore foreign keys, and keep rows in another order.
-    pub fn is_innodb(&self) -> bool {
-        !self.state.has_other_engine && definition::engine(&self.create_sql).is_none_or(|engine| engine == "InnoDB")
+    /// Returns the source names of the generated columns that are ordinary columns on the target.
+    pub fn plain_columns(&self) -> Vec<String> {
+        let of_rule = self.map.iter().flat_map(|map| &map.plain_columns);
+        of_rule.chain(&self.state.plain_columns).cloned().collect()
+    }
+
+    /// Returns the names of the source columns that cannot affect the target: they are not replicated, and there is no row filter.
+    pub fn omitted_columns(&self) -> Vec<String> {
+        let map = self
+            .map
+            .as_ref()
+            .filter(|map| !map.columns.is_empty() && map.filter.is_none());
+        let is_omitted = |at: &usize| map.is_some_and(|map| map.columns.iter().all(|mapped| mapped.at != *at));
+        (0..self.columns.len())
+            .filter(is_omitted)
+            .map(|at| self.columns[at].name.clone())
+            .collect()
+    }
+
+    /// Decides which generated columns a new table on `target` stores as ordinary columns.
+    pub fn choose_plain_columns(&mut self, target: ServerVersion) {
+        self.state.plain_columns = unportable_columns(&self.definition, target);
+    }
+
+    /// Leaves to the target the columns that it already generates. `existing` holds the columns of its table.
+    pub fn keep_generated(&mut self, existing: &[Column]) {
+        let mapped = self.map.as_ref().map_or(&[][..], |map| &map.columns);
+        self.state.plain_columns.retain(|name| {
+            let renamed = mapped.iter().find(|mapped| self.columns[mapped.at].name == *name);
+            let name = renamed.map_or(name, |mapped| &mapped.name);
+            !existing
+                .iter()
+                .any(|column| column.is_generated && is_same_name(&column.name, name))
+        });
+    }
+
+    /// Whether this source column is an ordinary column on the target, even if it is generated on the source.
+    pub fn is_plain(&self, column: &str) -> bool {
+        has_name(&self.plain_columns(), column)
     }
 
     /// Returns the definition of the target table that receives the rows. Rows on the link have this table's columns. While
@@ -102,20 +136,24 @@ impl TableSchema {
     /// Returns the definition of the live table, [`Self::target_name`]. If a staging table exists, this is the definition
     /// that applies after the swap.
     pub fn live_target_definition(&self) -> Cow<'_, Self> {
-        let Some(map) = &self.map else {
+        if self.map.is_none() && self.state.plain_columns.is_empty() {
             return Cow::Borrowed(self);
-        };
+        }
         let mut table = Self {
-            name: map.to.clone(),
-            // A definition that cannot be rewritten was already rejected when the mapping was built.
-            create_sql: definition(self, map).unwrap_or_default(),
+            name: self.target_name().clone(),
+            // A definition that cannot be mapped was already rejected when the mapping was built.
+            definition: Arc::new(definition(self, self.map.as_deref()).unwrap_or_default()),
             defaults: None,
             map: None,
             ..self.clone()
         };
-        for column in table.columns.iter_mut().filter(|column| map.is_plain(&column.name)) {
-            column.is_generated = false;
+        table.state.plain_columns.clear();
+        for column in table.columns.iter_mut().filter(|column| column.is_generated) {
+            column.is_generated = !self.is_plain(&column.name);
         }
+        let Some(map) = &self.map else {
+            return Cow::Owned(table);
+        };
         for cascade in &mut table.cascades {
             cascade.parent = map.parent(&cascade.parent).unwrap_or(&cascade.parent).clone();
         }
@@ -126,20 +164,6 @@ impl TableSchema {
             };
             table.columns = map.columns.iter().map(column).collect();
             table.key = self.key.as_ref().map(|key| moved_key(key, &map.columns));
-        }
-        Cow::Owned(table)
-    }
-
-    /// Returns the source table with the mapping's plain columns turned into ordinary columns, which gives a definition that the
-    /// target accepts.
-    pub fn with_plain_columns(&self) -> Cow<'_, Self> {
-        let Some(map) = self.map.as_ref().filter(|map| !map.plain_columns.is_empty()) else {
-            return Cow::Borrowed(self);
-        };
-        let mut table = self.clone();
-        table.create_sql = definition::with_plain_columns(&self.create_sql, &map.plain_columns);
-        for column in table.columns.iter_mut().filter(|column| map.is_plain(&column.name)) {
-            column.is_generated = false;
         }
         Cow::Owned(table)
     }
@@ -179,25 +203,23 @@ fn moved_key(key: &RowKey, columns: &[MappedColumn]) -> RowKey {
     }
 }
 
-fn definition_columns<'a>(table: &'a TableSchema, map: &'a TableMap) -> Option<Columns<'a>> {
-    let pair = |mapped: &'a MappedColumn| (table.columns[mapped.at].name.as_str(), mapped.name.as_str());
-    (!map.columns.is_empty()).then(|| Columns {
-        all: table.columns.iter().map(|column| column.name.as_str()).collect(),
-        chosen: map.columns.iter().map(pair).collect(),
-    })
-}
-
-/// Returns `CREATE TABLE` as the target gets it, or the reason why it cannot be rewritten.
-pub(crate) fn definition(table: &TableSchema, map: &TableMap) -> Result<String, String> {
-    let columns = definition_columns(table, map);
-    let create_sql = definition::with_plain_columns(&table.create_sql, &map.plain_columns);
-    let create_sql = with_parents(&create_sql, &table.name.schema, &map.to.schema, |parent| {
-        map.parent(parent).cloned()
-    });
-    definition::rewritten(&create_sql, &table.name, &map.to, columns.as_ref())
-}
-
-/// Whether two column names are equal. Column names are case-insensitive.
-pub(crate) fn is_same(a: &str, b: &str) -> bool {
-    a.to_lowercase() == b.to_lowercase()
+/// Returns the table's definition with the target's names and columns, but still in the source's dialect.
+///
+/// # Errors
+/// A replicated column or the partitioning depends on a column that is not replicated.
+pub(crate) fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<TableDefinition, Unsupported> {
+    let mut definition = TableDefinition::clone(&table.definition);
+    definition.make_plain(&table.state.plain_columns);
+    let Some(map) = map else { return Ok(definition) };
+    definition.make_plain(&map.plain_columns);
+    definition.map_parents(|parent| map.parent(parent).cloned());
+    definition.rename_constraints(&table.name.table, &map.to.table);
+    if !map.columns.is_empty() {
+        let pairs = map
+            .columns
+            .iter()
+            .map(|mapped| (table.columns[mapped.at].name.as_str(), mapped.name.as_str()));
+        definition.select_columns(&pairs.collect::<Vec<_>>())?;
+    }
+    Ok(definition)
 }

@@ -1,9 +1,7 @@
-//! Computes the definition that a table has after it, or one of its parents, is renamed.
+//! Computes the schema that a table has after it, or one of its parents, is renamed.
 
-use crate::core::table::definition::{listed_columns, quoted};
-use crate::core::table::foreign_key::{constraint_of, parent_of, with_lines, with_parents};
-use crate::core::table::mapping::is_same;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::schema::change::ChangeIntent;
+use crate::core::table::schema::{Cascade, TableName, TableSchema};
 
 /// Returns the renamed table, without its mapping. Self-referencing foreign keys are updated to the new name.
 pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
@@ -16,57 +14,38 @@ pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
 
 /// Returns the table renamed to `name`, without its mapping. The `parent` callback maps the parent table of each foreign key.
 pub(crate) fn moved(table: &TableSchema, name: &TableName, parent: impl Fn(&TableName) -> TableName) -> TableSchema {
-    let create_sql = with_parents(&table.create_sql, &table.name.schema, &name.schema, |old| Some(parent(old)));
-    let create_sql = with_lines(&create_sql, |line| {
-        let renamed = constraint_of(line)
-            .map(|(old, body)| format!("  CONSTRAINT {} {body}", quoted(&constraint_name(&old, &table.name, name))));
-        Some(renamed.unwrap_or_else(|| line.to_owned()))
-    });
     let mut moved = TableSchema {
         name: name.clone(),
-        create_sql: create_sql.replacen(&quoted(&table.name.table), &quoted(&name.table), 1),
         map: None,
         ..table.clone()
     };
-    for cascade in &mut moved.cascades {
-        cascade.parent = parent(&cascade.parent);
-        cascade.constraint = constraint_name(&cascade.constraint, &table.name, name);
-    }
+    let definition = moved.definition_mut();
+    definition.map_parents(|old| Some(parent(old)));
+    definition.rename_constraints(&table.name.table, &name.table);
+    refresh_cascades(&mut moved);
     moved
 }
 
-/// Updates the foreign keys of `child` after columns of `parent` were renamed. `renamed` holds each column's old and new
-/// name.
-pub(crate) fn follow_parent_columns(child: &mut TableSchema, parent: &TableName, renamed: &[(String, String)]) {
-    let new_name = |column: &String| {
-        renamed
-            .iter()
-            .find(|(old, _)| is_same(old, column))
-            .map_or(column, |(_, new)| new)
-            .clone()
-    };
-    let list = |columns: Vec<String>| columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
-    child.create_sql = with_lines(&child.create_sql, |line| {
-        let Some((_, name)) = parent_of(line, &child.name.schema).filter(|(other, _)| other == parent) else {
-            return Some(line.to_owned());
-        };
-        let (head, rest) = line.split_at(name.end);
-        let old = listed_columns(rest);
-        let new = list(old.iter().map(new_name).collect());
-        Some(format!("{head}{}", rest.replacen(&list(old), &new, 1)))
-    });
-    for cascade in child.cascades.iter_mut().filter(|cascade| cascade.parent == *parent) {
-        cascade.columns = cascade.columns.iter().map(new_name).collect();
+/// Updates the foreign keys of `child` after a statement has renamed columns of `parent`.
+pub(crate) fn follow_parent_columns(child: &mut TableSchema, parent: &TableName, intent: &ChangeIntent) {
+    if !intent.renamed_columns.is_empty() {
+        child.definition_mut().rename_parent_columns(parent, intent);
+        refresh_cascades(child);
     }
 }
 
-/// Returns a constraint's name after its table is renamed. The server renames only the constraints whose names it derived from
-/// the table's name.
-fn constraint_name(constraint: &str, from: &TableName, to: &TableName) -> String {
-    match constraint.strip_prefix(&from.table) {
-        Some(suffix) if suffix.starts_with("_ibfk_") || suffix.starts_with("_chk_") => format!("{}{suffix}", to.table),
-        _ => constraint.to_owned(),
-    }
+/// Derives the cascades from the definition again. A table without any keeps none, because a job that does not repeat cascades
+/// removes them.
+fn refresh_cascades(table: &mut TableSchema) {
+    let Some(is_unlogged) = table.cascades.first().map(|cascade| cascade.is_unlogged) else {
+        return;
+    };
+    let cascades = table.definition.cascading_keys().map(|key| Cascade {
+        is_unlogged,
+        ..key.into()
+    });
+    table.cascades = cascades.collect();
+    table.cascades.sort_by(|one, other| one.constraint.cmp(&other.constraint));
 }
 
 /// Returns the name that a table has after these renames, which happen one after the other.

@@ -1,37 +1,22 @@
 //! The schema of a table: what is needed to read its row images and to write its rows.
 //!
-//! Built by `mysql::schema::inspect` from information_schema, stored in `peer_meta.table_definition`, and sent over the
+//! Derived from the table's definition (`core::schema`), stored in `peer_meta.table_definition`, and sent over the
 //! link as JSON. `ColumnKind` is the logical type, with all parameters that determine the binlog encoding of a value.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::printable::one_line;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::column::ColumnDefinition;
+use crate::core::schema::constraint::ForeignKey;
+use crate::core::schema::data_type::{DataType, Sign};
+use crate::core::schema::literal::Literal;
+use crate::core::schema::server::Family;
+pub use crate::core::sql::name::TableName;
 use crate::core::table::mapping::TableMap;
-
-/// `schema.table`, as the server spells it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct TableName {
-    pub schema: String,
-    pub table: String,
-}
-
-impl TableName {
-    pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
-        Self {
-            schema: schema.into(),
-            table: table.into(),
-        }
-    }
-}
-
-impl fmt::Display for TableName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", one_line(&self.schema), one_line(&self.table))
-    }
-}
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -63,8 +48,9 @@ pub struct TableSchema {
     /// the same collation. `None` if the table was not inspected on the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_collation: Option<String>,
-    /// `SHOW CREATE TABLE` of the source.
-    pub create_sql: String,
+    /// The definition in the source's terms. It is shared, because the tables of a job are cloned and compared at every schema change.
+    #[serde(rename = "create_sql", with = "shared")]
+    pub definition: Arc<TableDefinition>,
     /// How the table is mapped to the target; `None` if it is replicated unchanged. Omitted from the stored text if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<Box<TableMap>>,
@@ -82,7 +68,12 @@ impl Serialize for TableSchema {
 /// Rejects ordinals that are out of range. Definitions can come from other peers, and their ordinals are used as indexes.
 impl<'de> Deserialize<'de> for TableSchema {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let table = Self::deserialize(deserializer)?;
+        let mut table = Self::deserialize(deserializer)?;
+        // Earlier versions stored the output of `SHOW CREATE TABLE`, which omits the schema of a parent in the same schema.
+        let keys = &mut Arc::make_mut(&mut table.definition).foreign_keys;
+        for key in keys.iter_mut().filter(|key| key.parent.schema.is_empty()) {
+            key.parent.schema.clone_from(&table.name.schema);
+        }
         let of_key = table.key.iter().flat_map(|key| &key.columns);
         let of_map = table.map.iter().flat_map(|map| &map.columns).map(|column| &column.at);
         let of_defaults = table.defaults.iter().flat_map(BTreeMap::keys);
@@ -93,24 +84,28 @@ impl<'de> Deserialize<'de> for TableSchema {
     }
 }
 
+/// Serializes a shared definition by value.
+mod shared {
+    use super::{Arc, Deserialize, Serialize, TableDefinition};
+
+    pub(super) fn serialize<S: serde::Serializer>(value: &Arc<TableDefinition>, serializer: S) -> Result<S::Ok, S::Error> {
+        TableDefinition::serialize(value, serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Arc<TableDefinition>, D::Error> {
+        TableDefinition::deserialize(deserializer).map(Arc::new)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableState {
     /// Whether the table is being copied again into a staging table. The staging table receives all rows until it replaces
     /// the live table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_staged: bool,
-    /// Whether the target table was built by replaying the source's own statements. If so, both servers agree on which
-    /// indexes are implicit.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_replayed: bool,
-    /// Whether the source table uses an engine other than InnoDB, even though `create_sql`, which was read from the target,
-    /// says InnoDB.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_other_engine: bool,
-    /// Indexes that the source may have created implicitly for a foreign key. The source may drop such an index
-    /// automatically, even after the foreign key is gone.
+    /// The generated columns that the target stores as ordinary columns, because it is not known to compute the same values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub implicit_indexes: Vec<String>,
+    pub plain_columns: Vec<String>,
     /// Columns that this shard has dropped and that the target kept for other shards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired_columns: Vec<String>,
@@ -135,10 +130,33 @@ impl TableSchema {
             defaults: None,
             cascades: Vec::new(),
             schema_collation: None,
-            create_sql: String::new(),
+            definition: Arc::default(),
             map: None,
             state: TableState::default(),
         }
+    }
+
+    /// Returns the table with this definition, without defaults. Its cascades are marked as logged.
+    pub fn defined(name: TableName, definition: TableDefinition) -> Self {
+        let ordinal = |name: &str| definition.columns.iter().position(|column| column.name == name);
+        let key = definition.row_key().map(|index| RowKey {
+            index: index.name.clone(),
+            columns: index.columns().filter_map(ordinal).collect(),
+        });
+        let unique_keys = definition.indexes.iter().filter(|index| index.is_unique()).count();
+        let mut table = Self {
+            has_secondary_unique: unique_keys > usize::from(key.is_some()),
+            key,
+            ..Self::new(name, Column::all(&definition), 0)
+        };
+        table.cascades = definition.cascading_keys().map(Cascade::from).collect();
+        table.cascades.sort_by(|one, other| one.constraint.cmp(&other.constraint));
+        table.definition = Arc::new(definition);
+        table
+    }
+
+    pub fn definition_mut(&mut self) -> &mut TableDefinition {
+        Arc::make_mut(&mut self.definition)
     }
 }
 
@@ -176,6 +194,20 @@ fn bare_word<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option
 }
 
 impl Column {
+    /// Returns the columns of a table. MariaDB stores and logs a VECTOR as a VARBINARY.
+    pub fn all(table: &TableDefinition) -> Vec<Self> {
+        let column = |column: &ColumnDefinition| match column.data_type {
+            DataType::Vector(length) if table.family == Family::MariaDb => Self {
+                kind: ColumnKind::VarBinary {
+                    bytes_max: length.saturating_mul(4),
+                },
+                ..column.into()
+            },
+            _ => column.into(),
+        };
+        table.columns.iter().map(column).collect()
+    }
+
     /// Returns a nullable column with this name and type, and no character set.
     pub fn new(name: impl Into<String>, kind: ColumnKind) -> Self {
         Self {
@@ -185,6 +217,55 @@ impl Column {
             is_generated: false,
             charset: None,
             collation: None,
+        }
+    }
+}
+
+impl From<&ColumnDefinition> for Column {
+    fn from(column: &ColumnDefinition) -> Self {
+        use ColumnKind as K;
+        let is_binary = column.is_binary();
+        let bytes = |length: u32| length.saturating_mul(column.character_bytes_max());
+        let members = || column.data_type.labels().iter().map(Literal::text).collect();
+        let kind = match column.data_type {
+            DataType::Int { bytes, sign, .. } => K::Int {
+                bytes,
+                unsigned: sign != Sign::Signed,
+            },
+            DataType::Decimal { precision, scale, .. } => K::Decimal { precision, scale },
+            DataType::Float { is_double: true, .. } => K::Double,
+            DataType::Float { .. } => K::Float,
+            DataType::Bit(bits) => K::Bit { bits },
+            DataType::Year(_) => K::Year,
+            DataType::Date => K::Date,
+            DataType::Time(fsp) => K::Time { fsp },
+            DataType::DateTime(fsp) => K::DateTime { fsp },
+            DataType::Timestamp(fsp) => K::Timestamp { fsp },
+            DataType::Char(bytes) if is_binary => K::Binary { bytes },
+            DataType::Char(length) => K::Char {
+                bytes_max: bytes(length),
+            },
+            DataType::VarChar(bytes_max) if is_binary => K::VarBinary { bytes_max },
+            DataType::VarChar(length) => K::VarChar {
+                bytes_max: bytes(length),
+            },
+            DataType::Text(length_bytes) if is_binary => K::Blob { length_bytes },
+            DataType::Text(length_bytes) => K::Text { length_bytes },
+            DataType::Enum(_) => K::Enum { members: members() },
+            DataType::Set(_) => K::Set { members: members() },
+            DataType::Json => K::Json,
+            DataType::Geometry(_) => K::Geometry,
+            DataType::Vector(_) => K::Vector,
+            DataType::Uuid | DataType::Inet6 => K::Binary { bytes: 16 },
+            DataType::Inet4 => K::Binary { bytes: 4 },
+        };
+        let collation = column.collation.as_ref().filter(|_| !is_binary);
+        Self {
+            is_nullable: column.is_nullable,
+            is_generated: column.generated.is_some(),
+            charset: collation.map(|collation| collation.charset().to_owned()),
+            collation: collation.map(ToString::to_string),
+            ..Self::new(&column.name, kind)
         }
     }
 }
@@ -210,6 +291,17 @@ pub struct Cascade {
     /// The server did not log this key's cascades at the time when the definition was read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unlogged: bool,
+}
+
+impl From<&ForeignKey> for Cascade {
+    fn from(key: &ForeignKey) -> Self {
+        Self {
+            constraint: key.name.clone(),
+            parent: key.parent.clone(),
+            columns: key.parent_columns.clone(),
+            is_unlogged: false,
+        }
+    }
 }
 
 /// The logical type of a column. String lengths are in bytes, as in a `TABLE_MAP` event.
@@ -380,6 +472,12 @@ fn set_bytes(members: usize) -> u8 {
 fn decimal_bytes(precision: u8, scale: u8) -> u8 {
     let side = |digits: u8| digits / 9 * 4 + (digits % 9).div_ceil(2);
     side(precision.saturating_sub(scale)) + side(scale)
+}
+
+/// Parses a definition of a table in the schema `s`.
+#[cfg(test)]
+pub(crate) fn parsed(create_sql: &str) -> Arc<TableDefinition> {
+    Arc::new(TableDefinition::parse(create_sql, "s").expect(create_sql))
 }
 
 #[cfg(test)]

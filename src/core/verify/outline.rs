@@ -1,51 +1,27 @@
-//! The parts of a table's definition that determine what applications can store and query, normalized so that different
-//! server versions can be compared. Comments, storage options and the names of indexes and constraints are excluded.
+//! Compares the definition of a source table, as the job maps it, with that of the target table.
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::schema::TableDefinition;
+use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, matching_check};
+use crate::core::schema::safety::is_doubtful_check;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::translate::for_target;
+use crate::core::table::mapping;
 use crate::core::table::schema::TableSchema;
 
+/// A table as a server has it now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableOutline {
-    /// Empty if the table does not exist.
-    pub parts: Vec<OutlinePart>,
-    /// The next AUTO_INCREMENT value; `None` without such a column.
-    pub next_id: Option<u64>,
-    /// The server prints the JSON number 1.0 as `1`.
-    #[serde(default)]
-    pub omits_zero_fractions: bool,
+    /// `None` if the table does not exist.
+    pub definition: Option<TableDefinition>,
+    pub server: ServerVersion,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PartKind {
-    Column,
-    /// An index that enforces nothing.
-    Index,
-    Unique,
-    /// A foreign key, a check or an index on expressions. These are compared only if the table keeps its name and columns.
-    Expression,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OutlinePart {
-    pub kind: PartKind,
-    /// The text before the columns, such as `UNIQUE KEY`.
-    pub head: String,
-    pub columns: Vec<String>,
-    /// The text after the columns, such as a column's type, an index's prefix lengths or a foreign key's parent.
-    pub tail: String,
-}
-
-impl OutlinePart {
-    fn text(&self) -> String {
-        let Self { head, tail, .. } = self;
-        let text = match (self.kind, self.columns.join(", ")) {
-            (_, columns) if columns.is_empty() => format!("{head} {tail}"),
-            (PartKind::Column, column) => format!("{head} {column} {tail}"),
-            (_, columns) => format!("{head} ({columns}) {tail}"),
-        };
-        text.trim_end().to_owned()
+impl TableOutline {
+    /// Whether the server prints the JSON number 1.0 as `1`, as MySQL 5.7 does.
+    pub(crate) fn omits_zero_fractions(&self) -> bool {
+        !self.server.is_mariadb() && !self.server.is_mysql_at_least(80_000)
     }
 }
 
@@ -56,76 +32,81 @@ pub(crate) struct OutlineComparison {
     pub notes: Vec<String>,
 }
 
-/// Compares the source's table, as the job maps it, with the target's.
+/// `table` is the job's table, which supplies the mapping.
 pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline) -> OutlineComparison {
     let mut found = OutlineComparison::default();
-    if target.parts.is_empty() {
-        found.differences.push("the table is missing on the target".to_owned());
+    let (Some(own), Some(actual)) = (&source.definition, &target.definition) else {
+        let side = if source.definition.is_none() { "source" } else { "target" };
+        found.differences.push(format!("the table is missing on the {side}"));
         return found;
-    }
-    let on_target = table.on_target();
-    let map = table.map.as_deref();
-    let is_reshaped = map.is_some_and(|map| map.to.table != table.name.table || !map.columns.is_empty() || map.merge);
-    let target_name = |column: &String| match map.filter(|map| !map.columns.is_empty()) {
-        None => Some(column.clone()),
-        Some(map) => {
-            let at = map
-                .columns
-                .iter()
-                .position(|mapped| table.columns.get(mapped.at).is_some_and(|known| known.name == *column))?;
-            Some(on_target.columns.get(at)?.name.clone())
+    };
+    // The mapping refers to the columns of the job's definition, which may be older than the source's.
+    let now = TableSchema {
+        definition: own.clone().into(),
+        ..table.clone()
+    };
+    let mapped = match mapping::definition(&now, table.map.as_deref()) {
+        Ok(mapped) => mapped,
+        Err(reason) => {
+            return OutlineComparison {
+                notes: vec![format!("not compared: the definition, because {reason}")],
+                ..found
+            };
         }
     };
-    let is_skipped = |part: &OutlinePart| {
-        let is_plain = |name: &String| {
-            map.is_some_and(|map| {
-                map.plain_columns
-                    .iter()
-                    .any(|plain| target_name(plain).as_ref() == Some(name))
-            })
-        };
-        let is_computed =
-            part.kind == PartKind::Column && (part.columns.iter().any(is_plain) || is_reshaped && part.tail.contains(" AS "));
-        is_computed || is_reshaped && part.kind == PartKind::Expression
-    };
-    let is_mapped_key = |part: &OutlinePart| map.is_some() && part.head == "FOREIGN KEY";
-    let mut extra: Vec<_> = target.parts.iter().filter(|part| !is_skipped(part)).collect();
-    for part in &source.parts {
-        let Some(columns) = part.columns.iter().map(target_name).collect() else {
-            continue;
-        };
-        let part = OutlinePart { columns, ..part.clone() };
-        let is_same_column =
-            |other: &&OutlinePart| part.kind == PartKind::Column && (other.kind, &other.columns) == (part.kind, &part.columns);
-        match (
-            extra.iter().position(|other| **other == part),
-            extra.iter().position(is_same_column),
-        ) {
-            _ if is_skipped(&part) => found.notes.push(format!("not compared: {}", part.text())),
-            (Some(at), _) => drop(extra.remove(at)),
-            (None, Some(at)) => found
-                .differences
-                .push(format!("{}, but on the target {}", part.text(), extra.remove(at).tail)),
-            // If a foreign key's parent is not replicated under the same name, the job drops or rewrites the key, so it
-            // cannot be compared.
-            (None, None) if is_mapped_key(&part) => found.notes.push(format!("not compared: {}", part.text())),
-            (None, None) => found.differences.push(format!("the target lacks {}", part.text())),
-        }
-    }
-    for part in extra {
-        let list = match part.kind {
-            _ if is_mapped_key(part) => &mut found.notes,
-            PartKind::Column | PartKind::Index => &mut found.notes,
-            PartKind::Unique | PartKind::Expression => &mut found.differences,
-        };
-        list.push(format!("only the target has {}", part.text()));
-    }
-    if let (Some(source), Some(target)) = (source.next_id, target.next_id)
-        && target < source
+    let mut expected = for_target(&mapped, &table.target_name().table, target.server);
+    // The job disables such a check if it rejects a row of the source.
+    for check in expected
+        .table
+        .checks
+        .iter_mut()
+        .filter(|check| check.is_enforced && is_doubtful_check(&check.expression, &mapped, target.server))
     {
+        check.is_enforced = matching_check(check, &actual.checks).is_none_or(|(at, _)| actual.checks[at].is_enforced);
+        expected
+            .notes
+            .extend((!check.is_enforced).then(|| format!("CHECK ({}) is not enforced", check.expression)));
+    }
+    for difference in differences(&expected.table, actual) {
+        let list = if is_harmless(&difference, table) {
+            &mut found.notes
+        } else {
+            &mut found.differences
+        };
+        list.push(difference.text);
+    }
+    let plain = table.plain_columns().into_iter();
+    found
+        .notes
+        .extend(plain.map(|name| format!("column `{name}` is generated on the source, and ordinary on the target")));
+    found
+        .notes
+        .extend(expected.notes.into_iter().map(|note| format!("on the target, {note}")));
+    found.notes.extend(
+        expected
+            .missing
+            .into_iter()
+            .map(|feature| format!("not compared: {feature}, which {} cannot have", target.server)),
+    );
+    if actual.columns.iter().any(|column| column.is_auto_increment) && actual.counter < own.counter {
+        let [source, target] = [own, actual].map(|table| table.counter.unwrap_or(1));
         found.notes.push(format!(
             "AUTO_INCREMENT is {source} on the source and {target} on the target; `peer switch` raises it"
         ));
     }
     found
+}
+
+/// Whether the target still stores and accepts exactly the source's rows, or the difference is not certain.
+fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
+    let is_merged = table.map.as_ref().is_some_and(|map| map.merge);
+    match (difference.kind, difference.part) {
+        (Discrepancy::Undecided, _)
+        | (_, TablePart::Partitioning)
+        | (Discrepancy::Extra, TablePart::Column | TablePart::Index) => true,
+        // The job drops a foreign key whose parent it does not replicate, and other shards may have other constraints.
+        (_, TablePart::ForeignKey) => table.map.is_some(),
+        (_, TablePart::Check | TablePart::ColumnOrder) => is_merged,
+        _ => false,
+    }
 }

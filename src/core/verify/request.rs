@@ -51,6 +51,8 @@ pub enum RowsRequest {
     /// The digest and the count of each distinct row in these buckets.
     InBuckets(Vec<Key>),
     Outline,
+    /// How the server sorts the table's key.
+    KeyOrder,
     /// The tables that the job selects. This question does not concern a particular table.
     TableNames,
 }
@@ -70,6 +72,9 @@ pub struct RowsResponse {
     pub outline: Option<TableOutline>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableName>,
+    /// The answer to `KeyOrder`. Two servers are known to sort the key alike if their answers are equal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_order: Vec<String>,
     /// The transactions that the server had executed after the read. The rows reflect no later transaction.
     pub executed: TransactionSet,
 }

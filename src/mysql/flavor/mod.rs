@@ -7,12 +7,15 @@ use std::fmt;
 
 use itertools::Itertools;
 
-use crate::core::ddl::rewrite::{self, IgnoredKeys, dialect};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::index::IndexKind;
+use crate::core::schema::server::{Family, ServerVersion};
+use crate::core::schema::session::sql_mode;
 use crate::core::sql::token::ParseMode;
 use crate::core::sql::versioned_comment;
 use crate::core::stream::schema_change::DdlSession;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::quote;
 
@@ -21,21 +24,13 @@ pub mod hosting;
 pub(crate) const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 to 11.x";
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 pub(crate) const UTF8MB4_GENERAL_CI: u16 = 45;
+const UTF8MB4_0900_AI_CI: u16 = 255;
 /// Servers that speak the MySQL protocol but have no compatible binary log.
 const MYSQL_EMULATORS: [&str; 5] = ["tidb", "oceanbase", "vitess", "doris", "clickhouse"];
 /// Error codes for a statement that exceeded the limit set by `Flavor::time_limited`.
 pub(crate) const TIME_LIMIT_EXCEEDED: [u16; 2] = [3024, 1969];
 /// Errors that `Flavor::failing_expression` raises.
 pub(crate) const FAILING_EXPRESSION: [u16; 2] = [3141, 1242];
-/// The `sql_mode` bit that is `TIME_TRUNCATE_FRACTIONAL` in MySQL 8.0. It has a different meaning in MariaDB.
-const MODE_BIT_32: u64 = 1 << 32;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Family {
-    MySql,
-    MariaDb,
-}
-
 /// A kind and version of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flavor {
@@ -59,8 +54,7 @@ impl Default for Flavor {
 /// The name and series: `MariaDB 10.11`.
 impl fmt::Display for Flavor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = if self.is_mariadb() { "MariaDB" } else { "MySQL" };
-        write!(f, "{name} {}.{}", self.version / 10_000, self.version / 100 % 100)
+        self.server().fmt(f)
     }
 }
 
@@ -93,6 +87,13 @@ impl Flavor {
 
     pub(crate) fn hosting(self) -> Hosting {
         self.hosting
+    }
+
+    pub fn server(self) -> ServerVersion {
+        ServerVersion {
+            family: self.family,
+            number: self.version,
+        }
     }
 
     fn is_mariadb(self) -> bool {
@@ -141,7 +142,7 @@ impl Flavor {
             "binlog_expire_logs_seconds" => !self.is_mysql_5_7(),
             "binlog_expire_logs_auto_purge" => self.is_mysql_at_least(80_029),
             "explicit_defaults_for_timestamp" => !self.is_mariadb() || self.version >= 100_609,
-            "max_statement_time" | "alter_algorithm" => self.is_mariadb(),
+            "max_statement_time" | "alter_algorithm" | "check_constraint_checks" => self.is_mariadb(),
             "character_set_collations" => self.is_mariadb_at_least(110_200),
             "innodb_snapshot_isolation" => self.is_mariadb_at_least(110_600),
             _ => true,
@@ -277,6 +278,44 @@ impl Flavor {
     }
 }
 
+/// Stored values.
+impl Flavor {
+    /// Returns a source table's columns with the types in which this server stores their values.
+    pub(crate) fn stored_columns(self, columns: &[Column]) -> Vec<Column> {
+        let mut columns = columns.to_vec();
+        for column in &mut columns {
+            if column.kind == ColumnKind::Json && !self.has_json_type() {
+                column.kind = ColumnKind::Text { length_bytes: 4 };
+                column.charset = Some("utf8mb4".to_owned());
+            }
+        }
+        columns
+    }
+
+    /// Names the order in which this server sorts a key column. Two columns are known to sort alike only if the names are equal.
+    pub(crate) fn sort_order(self, data_type: &str, collation: Option<&str>) -> String {
+        const IN_BOTH_FAMILIES: [&str; 8] = [
+            "ascii_bin",
+            "ascii_general_ci",
+            "latin1_bin",
+            "latin1_swedish_ci",
+            "utf8mb3_bin",
+            "utf8mb3_general_ci",
+            "utf8mb4_bin",
+            "utf8mb4_general_ci",
+        ];
+        match (data_type, collation) {
+            ("binary" | "varbinary" | "inet4" | "inet6", _) => "bytes".to_owned(),
+            // Key ranges compare these by number, whatever the collation of their labels.
+            ("enum" | "set", _) => "numbers".to_owned(),
+            (_, Some(collation)) if IN_BOTH_FAMILIES.contains(&collation) => collation.to_owned(),
+            (_, Some(collation)) => format!("{collation} of {:?}", self.family),
+            // This includes MariaDB's UUID, whose order has changed between versions.
+            (_, None) => format!("{data_type} of {self}"),
+        }
+    }
+}
+
 /// The binary log.
 impl Flavor {
     /// The form of the server's own GTIDs.
@@ -322,6 +361,11 @@ impl Flavor {
         self.is_mariadb()
     }
 
+    /// Whether no UPDATE is logged with generated values. Observed on MariaDB 11.8, but not on 10.11.
+    pub(crate) fn omits_generated_in_updates(self) -> bool {
+        self.server().is_mariadb_at_least(110_000)
+    }
+
     /// Whether row events must include generated values, because the server stores them instead of computing them. Newer MariaDB
     /// versions both store and compute them.
     pub(crate) fn needs_generated_in_events(self) -> bool {
@@ -336,19 +380,14 @@ impl Flavor {
     /// Returns the maximum number of hidden BIGINT columns at the end of a row image. They hold the hashes of MariaDB's long
     /// unique keys, or the key that ApsaraDB adds to a keyless table.
     pub(crate) fn hidden_columns_max(self, table: &TableSchema) -> usize {
+        let mut indexes = table.definition.indexes.iter();
         match self.family {
-            Family::MariaDb => table.create_sql.matches(") USING HASH").count(),
-            Family::MySql => usize::from(self.hosting == Hosting::Aliyun && !table.create_sql.contains("\n  PRIMARY KEY ")),
+            Family::MariaDb => indexes.filter(|index| index.is_unique() && index.is_hash()).count(),
+            Family::MySql => {
+                usize::from(self.hosting == Hosting::Aliyun && indexes.all(|index| index.kind != IndexKind::Primary))
+            }
         }
     }
-}
-
-/// A statement from the binary log, rewritten so that other servers can run it.
-#[derive(Debug)]
-pub(crate) struct PortableStatement {
-    pub text: Vec<u8>,
-    /// Whether the statement first drops any existing table that has the same name as the table it creates.
-    pub replaces_table: bool,
 }
 
 /// Definitions and rows.
@@ -362,124 +401,37 @@ impl Flavor {
         }
     }
 
-    /// Returns the highest version number of a versioned comment that the server executes.
-    pub(crate) fn comment_version(self) -> u32 {
-        self.version
-    }
-
-    /// Removes the syntax that only this server understands from a logged statement. `definition_of` returns a table's
-    /// definition from before the statement.
-    pub(crate) fn portable<'a>(
-        self,
-        text: &[u8],
-        session: &DdlSession,
-        definition_of: impl Fn(TableName) -> Option<&'a str>,
-    ) -> PortableStatement {
-        let (text, replaces_table) = match self.family {
-            Family::MariaDb => dialect::from_mariadb(text, session.parse_mode(), &session.default_schema, definition_of),
-            Family::MySql if self.is_mysql_5_7() => (dialect::from_mysql_5_7(text, session.parse_mode()), false),
-            Family::MySql => (text.to_vec(), false),
-        };
-        PortableStatement { text, replaces_table }
-    }
-
-    /// Removes `REFERENCES` clauses from column definitions if this server ignores them, as MySQL before 9.0 does.
-    pub(crate) fn without_ignored_keys(self, text: &[u8], reading: ParseMode) -> Vec<u8> {
-        if self.is_mariadb() || self.version >= 90_000 {
-            text.to_vec()
-        } else {
-            rewrite::without_ignored_keys(text, reading, IgnoredKeys::Inline)
-        }
-    }
-
     /// Fills in the session settings that MySQL 8.0 logs and other servers omit. `flags` is status variable 0 of the query
     /// event, and `explicit_timestamps` is the server's global `explicit_defaults_for_timestamp`.
     pub(crate) fn complete_session(self, session: &mut DdlSession, flags: u32, explicit_timestamps: bool) {
         const MARIADB_EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
+        session.server = self.server();
         if self.is_mysql_at_least(80_000) {
+            if session.default_collations.is_empty() {
+                session.default_collations.push(UTF8MB4_0900_AI_CI);
+            }
             return;
         }
         let logged = self
             .is_mariadb_at_least(101_000)
             .then_some(flags & MARIADB_EXPLICIT_TIMESTAMPS != 0);
         session.explicit_timestamps = session.explicit_timestamps.or(logged).or(Some(explicit_timestamps));
-        session.utf8mb4_collation.get_or_insert(UTF8MB4_GENERAL_CI);
-        session.sql_mode &= !MODE_BIT_32;
-        session.is_mariadb = self.is_mariadb();
-    }
-
-    /// Translates a definition into this server's dialect. `may_be_mariadb` is false if the text is known to come from MySQL.
-    pub(crate) fn translated(self, text: &[u8], reading: ParseMode, may_be_mariadb: bool) -> Vec<u8> {
-        let text = if may_be_mariadb && !self.is_mariadb() {
-            dialect::for_mysql(text, reading)
-        } else {
-            text.to_vec()
-        };
-        match self.family {
-            Family::MariaDb => dialect::for_mariadb(&text, reading),
-            Family::MySql if self.is_mysql_5_7() => dialect::for_mysql_5_7(&text, reading),
-            Family::MySql => text,
-        }
-    }
-
-    /// Returns the session settings with which this server must run a statement. MySQL 5.7 garbles the strings in a generated
-    /// column's expression unless the client and the connection use the same character set.
-    pub(crate) fn session_for(self, text: &[u8], source: &DdlSession) -> DdlSession {
-        let mut session = source.clone();
-        if let Some([client, connection, _]) = &mut session.collations
-            && self.is_mysql_5_7()
-            && dialect::has_generated_column(text, source.parse_mode())
-        {
-            *connection = *client;
-        }
-        // Set the default utf8mb4 collation only if the statement needs it, because MySQL would also apply that collation to the
-        // strings in CHECK constraints.
-        if source.is_mariadb && !self.is_mariadb() && !dialect::has_implicit_utf8mb4(text, source.parse_mode()) {
-            session.utf8mb4_collation = None;
-        }
-        session
     }
 
     /// Maps a collation name from another server to the name of the equivalent collation on this server.
     pub(crate) fn collation(self, name: &str) -> String {
-        dialect::mysql_collation(name)
-            .filter(|_| !self.is_mariadb())
-            .unwrap_or_else(|| name.to_owned())
+        SqlCollation::named(name).map_or_else(|_| name.to_owned(), |own| own.nearest_on(self.server()).to_string())
     }
 
-    /// Maps the session collation ID of another server to a collation ID of this server. If there is no equivalent collation, the
-    /// result at least has the same character set.
-    pub(crate) fn collation_id(self, id: u16) -> u16 {
-        const UTF8MB3_GENERAL_CI: u16 = 33;
-        const UTF8MB4_0900_AI_CI: u16 = 255;
-        match id {
-            255..=323 if !self.is_mysql_at_least(80_000) => UTF8MB4_GENERAL_CI,
-            76 if !self.is_mysql_at_least(80_000) => UTF8MB3_GENERAL_CI,
-            2048.. if self.is_mariadb_at_least(101_000) => id,
-            2304..=2559 if self.is_mysql_at_least(80_000) => UTF8MB4_0900_AI_CI,
-            2304..=2559 => UTF8MB4_GENERAL_CI,
-            2048..=2303 => UTF8MB3_GENERAL_CI,
-            _ if self.is_mariadb() => id,
-            576..=578 => UTF8MB3_GENERAL_CI,
-            608..=610 => UTF8MB4_GENERAL_CI,
-            1025..=1279 => id - 1024,
-            _ => id,
-        }
-    }
-
-    /// Like `collation_id`, but for `character_set_client`, where MariaDB rejects the IDs of its newer collations.
-    pub(crate) fn client_charset_id(self, id: u16) -> u16 {
-        match id {
-            2304..=2559 => UTF8MB4_GENERAL_CI,
-            2048..=2303 => Self::default().collation_id(id),
-            _ => self.collation_id(id),
-        }
-    }
-
-    /// Returns the mask of logged `sql_mode` bits that this server accepts. ANSI is excluded, because it would enable modes
-    /// that were off when the statement was parsed.
+    /// Returns the mask of logged `sql_mode` bits that this server accepts from a server like it. Modes that change how text is
+    /// parsed are excluded, because statements are printed for the default mode.
     pub(crate) fn mode_bits(self) -> u64 {
-        0xeff8_00ef | if self.is_mysql_at_least(80_000) { MODE_BIT_32 } else { 0 }
+        let of_fractions = match self.family {
+            Family::MySql if self.is_mysql_5_7() => 0,
+            Family::MySql => sql_mode::TIME_TRUNCATE_FRACTIONAL,
+            Family::MariaDb => sql_mode::TIME_ROUND_FRACTIONAL,
+        };
+        0xcfe8_00e0 | of_fractions
     }
 
     /// A query for the names of all collations.
@@ -491,44 +443,9 @@ impl Flavor {
         }
     }
 
-    /// Completes the output of `SHOW CREATE TABLE`, so that it means the same on every server.
-    pub(crate) fn explicit_definition(self, create_sql: String) -> String {
-        if self.is_mysql_5_7() {
-            dialect::with_utf8mb4_collation(&create_sql, DdlSession::default().parse_mode())
-        } else {
-            create_sql
-        }
-    }
-
     /// Whether `SHOW CREATE TABLE` correctly prints characters outside utf8mb3, such as emoji, in defaults and expressions.
     /// Servers that cannot do so print `?` instead.
     pub(crate) fn prints_every_character(self) -> bool {
-        self.is_mysql_at_least(80_000)
-    }
-
-    /// Returns a condition on `information_schema.STATISTICS` that selects the indexes that are usable for an ordered scan with
-    /// `FORCE INDEX`.
-    pub(crate) fn index_is_visible(self) -> &'static str {
-        match self.family {
-            Family::MariaDb => "IGNORED = 'NO' AND INDEX_TYPE <> 'HASH'",
-            Family::MySql if self.is_mysql_5_7() => "TRUE",
-            Family::MySql => "IS_VISIBLE = 'YES'",
-        }
-    }
-
-    /// An expression for the value of `information_schema.COLUMNS.COLUMN_DEFAULT`, which MariaDB writes as a literal.
-    pub(crate) fn column_default(self) -> &'static str {
-        match self.family {
-            Family::MySql => "COLUMN_DEFAULT",
-            Family::MariaDb => {
-                "IF(LEFT(COLUMN_DEFAULT, 1) = x'27', REPLACE(REPLACE(SUBSTRING(COLUMN_DEFAULT, 2, CHAR_LENGTH(COLUMN_DEFAULT) - 2), \
-                 x'2727', x'27'), x'5c5c', x'5c'), NULLIF(COLUMN_DEFAULT, 'NULL'))"
-            }
-        }
-    }
-
-    /// Whether the names of CHECK constraints must be unique in a schema.
-    pub(crate) fn has_schema_wide_checks(self) -> bool {
         self.is_mysql_at_least(80_000)
     }
 

@@ -10,7 +10,6 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::pin_fix;
@@ -253,27 +252,6 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
         expected,
         fix,
     )
-}
-
-/// Checks the account's privileges on the shadow schema, where schema changes are tried before they are applied.
-pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
-    let schema = shadow_schema(spec.sink.meta_schema());
-    let object = format!(
-        "privileges of `{}` on schema `{schema}` of the target",
-        spec.sink.endpoint().user
-    );
-    let lacks = |privilege: &&str| !grants.has(privilege, &schema);
-    let missing: Vec<&str> = DEFINITION_PRIVILEGES.into_iter().filter(lacks).collect();
-    if missing.is_empty() {
-        return Finding::ok(ErrorCode::TargetPrivileges, object, "all required privileges");
-    }
-    let missing = missing.join(", ");
-    let fix = grant(&missing, &grants.scope(&schema), grants);
-    let expected = format!(
-        "the privileges {}; otherwise a schema change stops the job",
-        DEFINITION_PRIVILEGES.join(", ")
-    );
-    Finding::warn(ErrorCode::TargetPrivileges, object, format!("no {missing}"), expected, fix)
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.

@@ -20,7 +20,8 @@ mod standbys;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
 use crate::core::job::spec::JobSpec;
-use crate::core::table::definition;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::data_type::DataType;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -87,7 +88,14 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
         .push(source_sizes::check_history(&mut session, spec, &grants).await?);
     if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
         let start = source_server::check_start(&mut session, spec, endpoint, own).await;
-        report.findings.extend(access::tolerate_denied(source_server::START, start)?);
+        let start = access::tolerate_denied(source_server::START, start)?;
+        let is_reachable = start.iter().all(|finding| finding.severity == Severity::Ok);
+        report.findings.extend(start);
+        // A job that is running has followed the schema changes since its start.
+        if is_reachable && spec.source.start.is_explicit() && !question.is_known {
+            let changed = source_server::check_start_definitions(spec, endpoint, own, &tables.chosen).await;
+            report.findings.extend(changed);
+        }
         let replicas = source_replicas::check(&mut session, own, question.is_known).await;
         report
             .findings
@@ -191,6 +199,17 @@ pub(super) async fn read_clock(session: &mut Session, now_us: WallClock<'_>) -> 
     Ok(best.unwrap_or_default())
 }
 
+/// Whether the table has only columns and indexes, which every server accepts.
+fn is_simple(table: &TableDefinition) -> bool {
+    let has_constraints = !table.foreign_keys.is_empty() || table.expressions().next().is_some();
+    !has_constraints
+        && table.options.get("ROW_FORMAT").is_none()
+        && table
+            .columns
+            .iter()
+            .all(|column| !matches!(column.data_type, DataType::Vector(_)))
+}
+
 /// Drops definitions, then tables, until the facts fit the size limit. Definitions that every server is sure to accept are
 /// dropped first, because they least need checking on the target.
 fn bounded(mut facts: SourceFacts) -> SourceFacts {
@@ -200,8 +219,8 @@ fn bounded(mut facts: SourceFacts) -> SourceFacts {
         for table in facts.tables.iter_mut().rev() {
             let is_like_that = table
                 .definition
-                .as_deref()
-                .is_some_and(|text| definition::is_risky(text) == is_risky);
+                .as_ref()
+                .is_some_and(|definition| is_simple(definition) != is_risky);
             if bytes > FACTS_BYTES_MAX && is_like_that {
                 bytes -= length(table);
                 table.definition = None;

@@ -8,7 +8,6 @@ use crate::core::check::report::{ServerFacts, SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::printable::abbreviated_list;
-use crate::core::table::schema::ColumnKind;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight::settings::{global, global_number};
@@ -60,7 +59,6 @@ pub(in crate::mysql) async fn check(
         findings.extend(check_generated_keys(source, &target));
         findings.extend(check_unresolved(sink, source));
     }
-    findings.extend(check_json(source, flavor));
     findings.push(check_collations(session, source).await?);
     findings.push(check_schemas(session, source).await?);
     findings.push(check_zone(session, &source.server, &target).await?);
@@ -131,7 +129,7 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
     let are_apart =
         source_step == target_step && source_offset != target_offset && source_offset.max(target_offset) <= source_step;
     let mut definitions = source.tables.iter().filter_map(|table| table.definition.as_ref());
-    (!are_apart && definitions.any(|sql| sql.contains(" AUTO_INCREMENT"))).then(|| {
+    (!are_apart && definitions.any(|table| table.columns.iter().any(|column| column.is_auto_increment))).then(|| {
         Finding::warn(ErrorCode::KeyCollisionRisk,
             "auto_increment of source and target",
             format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
@@ -162,18 +160,25 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
             )
         })
     };
-    let count = |table: &TableFacts, word: &str| table.definition.as_deref().map_or(0, |sql| sql.matches(word).count());
+    let unique_keys = |table: &TableFacts| {
+        table
+            .definition
+            .iter()
+            .flat_map(|own| &own.indexes)
+            .filter(|index| index.is_unique())
+            .count()
+    };
     let newest = sink.newest_column.as_deref();
     let warnings = [
         warning(
             "unique keys that may collide between sites",
-            &|table| count(table, "\n  UNIQUE KEY ") + count(table, "\n  PRIMARY KEY ") > usize::from(table.has_key),
+            &|table| unique_keys(table) > usize::from(table.has_key),
             "unique values that are assigned on only one site, because the jobs pause if two different rows get the same value",
             "let only one site assign these values, or include a site identifier in them",
         ),
         warning(
             "foreign keys in two-way replication",
-            &|table| count(table, " FOREIGN KEY (") > 0,
+            &|table| table.definition.as_ref().is_some_and(|own| !own.foreign_keys.is_empty()),
             "parent and child rows that are written on the same site, because no conflict is detected if one site inserts a \
              child row while the other site deletes the parent row",
             "write a parent row and its child rows on the same site, and set verify = \"continuous\" to detect differences",
@@ -299,7 +304,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
         .filter(|table| tables.contains(&table.source.to_string()))
         .map(|table| {
             format!(
-                "ALTER TABLE {} CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+                "ALTER TABLE {} CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_unicode_520_ci",
                 quote::table(&table.source)
             )
         })
@@ -311,22 +316,6 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
         "collations that both servers support",
         format!("{}; -- on the source; or upgrade the target", fix.join("; ")),
     ))
-}
-
-/// Fails if a table has JSON columns and the target is MariaDB, whose JSON is text and cannot hold MySQL's value types.
-fn check_json(source: &SourceFacts, target: Flavor) -> Option<Finding> {
-    let of_table = |table: &TableFacts| {
-        let json = table.columns.iter().filter(|column| column.kind == ColumnKind::Json);
-        json.map(|column| format!("{}.{}", table.source, column.name))
-            .collect::<Vec<_>>()
-    };
-    let columns: Vec<_> = source.tables.iter().flat_map(of_table).collect();
-    (!target.has_json_type() && !columns.is_empty()).then(|| {
-        let found = format!("{target} has no JSON type for {}", list(&columns));
-        let expected = "column types that both servers support";
-        let fix = "exclude these tables, or change the columns to LONGTEXT on the source";
-        Finding::fail(ErrorCode::DefinitionRejected, "JSON columns", found, expected, fix)
-    })
 }
 
 /// Compares the default collations of the schemas, which tables created later inherit. A target schema that already has

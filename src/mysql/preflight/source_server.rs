@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use crate::core::check::circular::Upstream;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::ReplicaIds;
@@ -25,9 +27,12 @@ use crate::mysql::source::binlog::prepared_search::XA_RECOVER_REFUSED;
 use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::source::binlog::start_position::{self, TimeSearch};
 use crate::mysql::source::binlog::xid::Xid;
-use crate::mysql::source::binlog::{listing, positions};
+use crate::mysql::source::binlog::{listing, positions, start_definitions};
+use crate::mysql::source::session;
 use crate::mysql::suggested_sql::end_prepared;
 
+/// Time allowed for reading the binary log after the start position. A whole check must finish within seconds.
+const LOG_SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const RETENTION: CheckName = (ErrorCode::BinlogRetention, "retention of the binary log");
 pub(super) const START: CheckName = (ErrorCode::StartPosition, "start of the job");
 pub(super) const PREPARED: CheckName = (ErrorCode::PreparedXa, "prepared XA transactions of the source");
@@ -126,15 +131,7 @@ pub(super) async fn check_start(
         StartPoint::Now => Ok(vec![Finding::ok(START.0, object, "the current position")]),
         StartPoint::Gtid(set) => Ok(vec![check_set(session, object, set).await?]),
         StartPoint::Time(seconds) => {
-            // Use a different replica identity than the job, because the job's own reader may be running.
-            let server_id = own.server_id ^ 1;
-            let replica_uuid = uuid_of(own.uuid.as_bytes());
-            let reader = &ReaderOptions {
-                server_id,
-                replica_uuid,
-                from: TransactionSet::default(),
-                heartbeat: Duration::from_secs(1),
-            };
+            let reader = &reader_for_check(own);
             Ok(vec![match (TimeSearch {
                 session,
                 database,
@@ -172,6 +169,47 @@ pub(super) async fn check_start(
                 "choose a position from SHOW BINLOG EVENTS, or set start = \"snapshot\"",
             )])
         }
+    }
+}
+
+/// Checks for schema changes after a start position in the past.
+pub(super) async fn check_start_definitions(
+    spec: &JobSpec,
+    database: &DatabaseSpec,
+    own: &ReplicaIds,
+    tables: &[TableName],
+) -> Option<Finding> {
+    let reader = reader_for_check(own);
+    // Use another session, because the timeout may interrupt a query.
+    let checking = async {
+        let mut session = session::connect(database).await.ok()?;
+        let start = start_position::resolve(&mut session, &spec.source.start, database, &reader)
+            .await
+            .ok()?;
+        let checked = start_definitions::check(&mut session, spec, database, &reader, &start, tables).await;
+        session.close().await;
+        Some(checked)
+    };
+    match timeout(LOG_SCAN_TIMEOUT, checking).await {
+        Ok(Some(Ok(_))) => None,
+        Ok(Some(Err(error @ Error::Unsuitable { .. }))) => Some(refused(START.0, START.1, &error, error.fix())),
+        _ => Some(Finding::warn(
+            START.0,
+            START.1,
+            "not checked for later schema changes, because the binary log could not be read to its end in time",
+            "no schema change to the job's tables after the start position",
+            "no action needed: the job checks this before it writes anything",
+        )),
+    }
+}
+
+/// Returns a different replica identity than the job's, because the job's own reader may be running.
+fn reader_for_check(own: &ReplicaIds) -> ReaderOptions {
+    ReaderOptions {
+        server_id: own.server_id ^ 1,
+        replica_uuid: uuid_of(own.uuid.as_bytes()),
+        from: TransactionSet::default(),
+        heartbeat: Duration::from_secs(1),
     }
 }
 

@@ -17,10 +17,10 @@ use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
 use crate::core::redactable::redactable;
 use crate::core::row::cascade::find_deep_cascade;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::literal::Literal;
 use crate::core::scope::selection::{NamePattern, SelectedTable, unused_rules};
 use crate::core::scope::table_map::map_of;
-use crate::core::table::definition::{as_innodb, engine, without_counter};
-use crate::core::table::foreign_key;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -94,11 +94,13 @@ pub(super) async fn check(
         }
         findings.extend(other_engine(&schema));
         tables.parents.extend(
-            foreign_key::parents(&schema)
+            schema
+                .definition
+                .parents()
                 .into_iter()
-                .map(|parent| (schema.name.clone(), parent)),
+                .map(|parent| (schema.name.clone(), parent.clone())),
         );
-        if has_directory(&as_innodb(&schema.create_sql)) {
+        if schema.definition.options.get("DATA DIRECTORY").is_some() {
             tables.placed.push(schema.name.to_string());
         }
         match map_of(&schema, table, &wanted) {
@@ -174,7 +176,7 @@ async fn check_unmatched_rules(
 
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
 fn other_engine(table: &TableSchema) -> Option<Finding> {
-    let engine = engine(&table.create_sql).filter(|engine| *engine != "InnoDB")?;
+    let engine = table.definition.engine.as_ref()?;
     Some(Finding::warn(
         ErrorCode::SourceEngine,
         format!("table {} of the source", table.name),
@@ -193,17 +195,20 @@ fn other_engine(table: &TableSchema) -> Option<Finding> {
 
 /// Warns of definitions in which the server may have printed `?` for a character. The target's table is created from that text.
 pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Option<Finding> {
-    let is_doubtful = |line: &str| {
-        let definition = line.split(" COMMENT ").next().unwrap_or(line);
-        [" DEFAULT ", " AS (", " CHECK ("]
+    let is_doubtful = |table: &TableDefinition| {
+        let defaults = table
+            .columns
             .iter()
-            .filter_map(|word| definition.split_once(word))
-            .any(|(_, rest)| rest.contains('?'))
+            .filter_map(|column| column.literal_default())
+            .map(Literal::text);
+        defaults
+            .chain(table.expressions().map(ToString::to_string))
+            .any(|text| text.contains('?'))
     };
     let doubtful = tables
         .usable
         .iter()
-        .filter(|table| table.definition.iter().any(|sql| sql.lines().any(is_doubtful)));
+        .filter(|table| table.definition.as_ref().is_some_and(is_doubtful));
     let names: Vec<_> = doubtful.map(|table| table.source.to_string()).collect();
     (!flavor.prints_every_character() && !names.is_empty()).then(|| {
         let found = format!(
@@ -242,7 +247,10 @@ fn facts(table: &TableSchema, chosen: &SelectedTable, collation: Option<String>)
         schema_collation: table.schema_collation.clone(),
         has_key: on_target.key.is_some(),
         key: on_target.key_names(),
-        definition: Some(without_counter(&on_target.create_sql)),
+        definition: Some(TableDefinition {
+            counter: None,
+            ..TableDefinition::clone(&on_target.definition)
+        }),
     }
 }
 
@@ -478,18 +486,9 @@ pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
         ErrorCode::TableLocation,
         object,
         format!("{} with DATA DIRECTORY", list(&tables.placed)),
-        "tables that can be created on any server",
-        "add the same directory to innodb_directories on the target, or create the table there manually without DATA DIRECTORY",
+        "tables in the server's data directory, which is where the job creates them on the target",
+        "to keep a table in another directory, create it on the target yourself before the job starts",
     )
-}
-
-/// Whether the options of a table or its partitions name a directory. These options come after the last column or key in the
-/// definition.
-fn has_directory(create_sql: &str) -> bool {
-    create_sql
-        .rsplit("\n)")
-        .next()
-        .is_some_and(|options| options.contains("DATA DIRECTORY"))
 }
 
 /// Joins the first few items, and appends the number of remaining items.

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::core::check::finding::Finding;
 use crate::core::error_code::ErrorCode;
-use crate::core::table::definition;
+use crate::core::schema::column::Generated;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::preflight::settings::global;
@@ -26,13 +26,14 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
     let mut findings = Vec::new();
     findings.extend(check_images(session, tables).await?);
     for table in tables {
-        let is_made = |name: &str| !table.map.as_ref().is_some_and(|map| map.is_plain(name));
+        let is_made = |name: &str| !table.is_plain(name);
         let columns = table
             .columns
             .iter()
             .filter(|column| column.is_generated && is_made(&column.name));
         for column in columns {
-            let Some(expression) = definition::generated_from(&table.create_sql, &column.name) else {
+            let Some(Generated { expression, .. }) = table.definition.column(&column.name).and_then(|own| own.generated.as_ref())
+            else {
                 continue;
             };
             // For a numeric column, force a conversion to a number. Otherwise a non-numeric result would raise no warning.
@@ -40,7 +41,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
                 ColumnKind::Int { .. } | ColumnKind::Decimal { .. } | ColumnKind::Float | ColumnKind::Double => {
                     format!("({expression}) + 0")
                 }
-                _ => expression.to_owned(),
+                _ => expression.to_string(),
             };
             if let Some(code) = warning(session, table, &value).await? {
                 findings.push(Finding::warn(

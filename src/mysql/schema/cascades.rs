@@ -1,31 +1,14 @@
-//! Finds cascading foreign keys, and determines whether the server logs the cascaded changes. If it does not, the job receives
+//! Determines whether the server logs the changes that foreign keys cascade. If it does not, the job receives
 //! only the change to the parent row, and this module decides whether the tables can still be replicated.
 //!
-//! `inspect` adds these foreign keys to each table definition, on both source and target. `tables` applies the rules when a job
+//! `tables` applies the rules when a job
 //! starts, and `mysql::stages::source_start` when it resumes. This module changes nothing.
 
 use crate::core::scope::online_tool::is_helper_table;
-use crate::core::table::foreign_key::ForeignKey;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-
-/// The foreign keys of a table with CASCADE or SET NULL.
-pub(crate) async fn read(session: &mut Session, name: &TableName, create_sql: &str) -> Result<Vec<Cascade>, Error> {
-    let keys: Vec<_> = ForeignKey::all(create_sql, &name.schema)
-        .into_iter()
-        .filter(ForeignKey::cascades)
-        .collect();
-    let is_unlogged = !keys.is_empty() && has_unlogged_cascades(session).await?;
-    let cascade = |key: ForeignKey| Cascade {
-        constraint: key.name,
-        parent: key.parent,
-        columns: key.parent_columns,
-        is_unlogged,
-    };
-    Ok(keys.into_iter().map(cascade).collect())
-}
 
 /// Returns an `Unsuitable` for each foreign key whose unlogged cascades the target cannot repeat. The target can repeat a cascade
 /// only if both the child table and the parent table are replicated unchanged. `is_chosen` reports whether the job selects a

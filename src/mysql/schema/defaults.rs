@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use data_encoding::HEXLOWER;
 use mysql_async::{Row, Value};
 
-use crate::core::format::charset::Charset;
-use crate::core::table::definition::{labels, literal_default};
-use crate::core::table::schema::{Column, ColumnKind, TableName};
+use crate::core::schema::literal::Literal;
+use crate::core::sql::charset::Charset;
+use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::{canonical, quote};
@@ -20,42 +20,61 @@ use crate::mysql::{canonical, quote};
 const UNKNOWN: &str = "?";
 /// The binary JSON encoding of `null`, in hex.
 const JSON_NULL: &str = "0400";
-/// Character sets whose bytes are UTF-8. `WIDE` lists the character sets that are not ASCII-compatible.
-const UTF8: [&str; 4] = ["utf8mb4", "utf8mb3", "utf8", "ascii"];
-const WIDE: [&str; 4] = ["ucs2", "utf16", "utf16le", "utf32"];
 /// Number of digits with which the server prints a FLOAT. The stored value may be more precise.
 const FLOAT_DIGITS: usize = 6;
 
 /// Returns the default values by column ordinal, in hex. A column without an entry either defaults to NULL or is never omitted.
 ///
-/// The defaults are parsed from `create_sql` where possible, because selecting `DEFAULT()` from the table has three drawbacks.
+/// The defaults are taken from the definition where possible, because selecting `DEFAULT()` from the table has three drawbacks.
 /// The query waits for concurrent DDL. It returns no value for a NOT NULL column of an empty table. As a prepared statement, it
 /// can crash MySQL 8.0.33.
-pub(crate) async fn read(
-    session: &mut Session,
-    name: &TableName,
-    columns: &[Column],
-    create_sql: &str,
-) -> Result<BTreeMap<usize, String>, Error> {
-    let mut values = literals(session, columns, create_sql).await?;
-    query_floats(session, name, columns, &mut values).await?;
-    Ok(encoded(columns, &values))
+pub(crate) async fn read(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+    let mut values = literals(session, table).await?;
+    for (at, column) in table.definition.columns.iter().enumerate() {
+        let digits = column
+            .literal_default()
+            .map_or(0, |literal| literal.text().bytes().filter(u8::is_ascii_digit).count());
+        if table.columns[at].kind == ColumnKind::Float && digits >= FLOAT_DIGITS {
+            values.insert(at, Value::NULL);
+        }
+    }
+    query_floats(session, &table.name, &table.columns, &mut values).await?;
+    Ok(encoded(&table.columns, &values))
 }
 
-/// Like `read`, but never queries the table, which may have changed since `create_sql`. A FLOAT default that may have been
-/// rounded in `create_sql` is reported as unknown.
-pub(crate) async fn from_definition(
-    session: &mut Session,
-    columns: &[Column],
-    create_sql: &str,
-) -> Result<BTreeMap<usize, String>, Error> {
-    Ok(encoded(columns, &literals(session, columns, create_sql).await?))
+/// Like `read`, for a definition that comes from a statement. The table is not queried, because it may have changed since.
+pub(crate) async fn of_statement(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+    Ok(encoded(&table.columns, &literals(session, table).await?))
 }
 
-async fn literals(session: &mut Session, columns: &[Column], create_sql: &str) -> Result<BTreeMap<usize, Value>, Error> {
-    let literal = |(at, column): (usize, &Column)| Some((at, value(column, literal_default(create_sql, &column.name)?)));
-    let mut values: BTreeMap<usize, Value> = columns.iter().enumerate().filter_map(literal).collect();
-    convert(session, columns, create_sql, &mut values).await?;
+/// Returns the literal defaults. Texts are converted to the character sets of their columns by the server, with a query that uses
+/// constants and reads no table.
+async fn literals(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, Value>, Error> {
+    let mut values = BTreeMap::new();
+    let mut places = Vec::new();
+    let mut list = Vec::new();
+    for (at, (column, declared)) in table.columns.iter().zip(&table.definition.columns).enumerate() {
+        let Some(literal) = declared.literal_default() else { continue };
+        values.insert(at, value(column, literal));
+        let is_string = matches!(column.kind, ColumnKind::Char { .. } | ColumnKind::VarChar { .. });
+        if let (Literal::Text(text), Some(collation)) = (literal, &declared.collation)
+            && is_string
+            && !collation.is_binary()
+            && !collation.is_utf8()
+            && (collation.is_wide() || !text.is_ascii())
+        {
+            places.push(at);
+            list.push(format!(
+                "CAST(CONVERT(_utf8mb4 x'{}' USING {}) AS BINARY)",
+                HEXLOWER.encode(text.as_bytes()),
+                collation.charset()
+            ));
+        }
+    }
+    if !list.is_empty() {
+        let row: Option<Row> = session.first(format!("SELECT {}", list.join(", "))).await?;
+        values.extend(places.into_iter().zip(row.map(Row::unwrap).unwrap_or_default()));
+    }
     Ok(values)
 }
 
@@ -80,38 +99,6 @@ fn encoded(columns: &[Column], values: &BTreeMap<usize, Value>) -> BTreeMap<usiz
         }
     }
     defaults
-}
-
-/// Converts texts to the character sets of their columns, which only the server can do. The query uses constants and reads no
-/// table.
-async fn convert(
-    session: &mut Session,
-    columns: &[Column],
-    create_sql: &str,
-    values: &mut BTreeMap<usize, Value>,
-) -> Result<(), Error> {
-    let mut places = Vec::new();
-    let mut list = Vec::new();
-    for (at, value) in &*values {
-        let (Value::Bytes(text), Some(charset)) = (value, &columns[*at].charset) else {
-            continue;
-        };
-        let is_hex = literal_default(create_sql, &columns[*at].name).and_then(hex_bytes).is_some();
-        let is_same = is_hex || UTF8.contains(&charset.as_str()) || (text.is_ascii() && !WIDE.contains(&charset.as_str()));
-        if !is_same && matches!(columns[*at].kind, ColumnKind::Char { .. } | ColumnKind::VarChar { .. }) {
-            places.push(*at);
-            list.push(format!(
-                "CAST(CONVERT(_utf8mb4 x'{}' USING {charset}) AS BINARY)",
-                HEXLOWER.encode(text)
-            ));
-        }
-    }
-    if list.is_empty() {
-        return Ok(());
-    }
-    let row: Option<Row> = session.first(format!("SELECT {}", list.join(", "))).await?;
-    values.extend(places.into_iter().zip(row.map(Row::unwrap).unwrap_or_default()));
-    Ok(())
 }
 
 /// Queries the exact FLOAT defaults, because the table definition shows too few digits. The server returns all digits only if the
@@ -147,23 +134,15 @@ async fn query_floats(
 
 /// Returns the value of a literal in the table's definition. Returns NULL if the exact value is unknown, so that a row image that
 /// needs this default is refused.
-fn value(column: &Column, literal: &str) -> Value {
+fn value(column: &Column, literal: &Literal) -> Value {
     use ColumnKind as K;
-    let text = || match hex_bytes(literal) {
-        Some(bytes) => match column.charset.as_deref().and_then(Charset::named) {
-            Some(charset) => charset.decode(&bytes).into_owned(),
-            None => String::from_utf8_lossy(&bytes).into_owned(),
-        },
-        None => labels(literal).pop().unwrap_or_default(),
+    let text = || match (literal, column.charset.as_deref().and_then(Charset::named)) {
+        (Literal::Bytes(bytes), Some(charset)) => charset.decode(bytes).into_owned(),
+        _ => literal.text(),
     };
     match &column.kind {
-        K::Bit { bits } => {
-            let digits = literal.trim_start_matches('b').trim_matches('\'');
-            let bytes = u64::from_str_radix(digits, 2).unwrap_or_default().to_be_bytes();
-            Value::Bytes(bytes[8 - usize::from(bits.div_ceil(8))..].to_vec())
-        }
-        K::Binary { .. } | K::VarBinary { .. } | K::Char { .. } | K::VarChar { .. } => {
-            Value::Bytes(hex_bytes(literal).unwrap_or_else(|| text().into_bytes()))
+        K::Bit { .. } | K::Binary { .. } | K::VarBinary { .. } | K::Char { .. } | K::VarChar { .. } => {
+            literal.bytes().map_or(Value::NULL, |bytes| Value::Bytes(bytes.into()))
         }
         K::Enum { members } => {
             let at = members.iter().position(|member| *member == text());
@@ -175,15 +154,8 @@ fn value(column: &Column, literal: &str) -> Value {
             let bits = members.iter().enumerate().filter(|(_, member)| chosen(member));
             Value::UInt(bits.fold(0, |all, (at, _)| all | 1 << at))
         }
-        K::Float if text().bytes().filter(u8::is_ascii_digit).count() >= FLOAT_DIGITS => Value::NULL,
         kind => typed(kind, text().into_bytes()),
     }
-}
-
-/// Decodes a default of the form `0x…`. The server prints a default this way, as bytes in the column's character set, if utf8mb3
-/// cannot represent it.
-fn hex_bytes(literal: &str) -> Option<Vec<u8>> {
-    HEXLOWER_PERMISSIVE.decode(literal.strip_prefix("0x")?.as_bytes()).ok()
 }
 
 /// Converts a value to its column's type. A value that cannot be parsed is left as text, so that a row image that needs this

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 
 use mysql_async::prelude::FromValue;
 
-use crate::core::ddl::rewrite::dialect;
 use crate::core::disposition::Disposition;
-use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema, TableState};
-use crate::core::table::{definition, exact_text};
+use crate::core::redactable::Redactable;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::printed::escape_non_utf8;
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::{cascades, defaults, labels};
@@ -55,26 +56,16 @@ pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<Ta
     restore_session_settings(session, tables).await
 }
 
-/// Returns the output of `SHOW CREATE TABLE` with no characters replaced by `?`, in the same form as `tables`. Returns `None` if
-/// the table does not exist. The session's settings are unchanged afterwards.
+/// Returns a table's definition; `None` if the table does not exist. The session's settings are unchanged afterwards.
 ///
 /// # Errors
-/// The query failed, or the server does not reveal an ENUM or SET label.
-pub async fn create_sql(session: &mut Session, name: &TableName) -> Result<Option<String>, Error> {
+/// The query failed, the definition has an unknown feature, or the server does not reveal an ENUM or SET label.
+pub async fn definition(session: &mut Session, name: &TableName) -> Result<Option<TableDefinition>, Error> {
     session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
-    let printing = async {
-        let sql = print(session, name).await?;
-        if !exact_text::may_hide_labels(&sql) {
-            return Ok(sql);
-        }
-        // A case-insensitive server returns the name in its own spelling, which may differ from `name`.
-        let columns = columns_of(session, std::slice::from_ref(name)).await?.pop_first();
-        Ok(exact_text::with_labels(&sql, &columns.ok_or_else(|| missing(name))?.1))
-    };
-    let printed = printing.await;
-    match restore_session_settings(session, printed).await {
+    let found = read_definition(session, name).await;
+    match restore_session_settings(session, found).await {
         Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
-        printed => printed.map(Some),
+        found => found.map(Some),
     }
 }
 
@@ -95,12 +86,24 @@ async fn restore_session_settings<T>(session: &mut Session, outcome: Result<T, E
     outcome
 }
 
-/// Returns a table's definition, which is exact except for ENUM and SET labels. Call it only after `BEGIN_PRINTING`.
-async fn print(session: &mut Session, name: &TableName) -> Result<String, Error> {
+/// Call this only after `BEGIN_PRINTING`.
+async fn read_definition(session: &mut Session, name: &TableName) -> Result<TableDefinition, Error> {
     let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
-    let (_, printed) = session.first::<(Vec<u8>, Vec<u8>)>(sql).await?.ok_or_else(|| missing(name))?;
-    let sql = exact_text::escape_non_utf8(&printed).map(|sql| session.flavor().explicit_definition(sql));
-    sql.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))
+    let mut row: mysql_async::Row = session.first(sql).await?.ok_or_else(|| missing(name))?;
+    let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
+    let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;
+    let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server().family);
+    let mut table = parsed.map_err(|reason| Error::Unsuitable {
+        object: format!("table {name}"),
+        found: Redactable::sensitive(format!("a definition with {reason}")),
+        expected: "a table without system versioning, compressed columns or syntax that this version of peer does not know"
+            .into(),
+        fix: "exclude the table from the job, or alter it so that it does not use this feature".into(),
+    })?;
+    for column in &mut table.columns {
+        labels::recover(session, name, column).await?;
+    }
+    Ok(table)
 }
 
 /// Whether the server ignores the case of table names.
@@ -111,9 +114,9 @@ pub(crate) async fn folds_names(session: &mut Session) -> Result<bool, Error> {
 async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
     let mut tables = Vec::with_capacity(names.len());
     for some in names.chunks(TABLES_PER_BATCH) {
-        let mut catalogue = SchemaInfo::read(session, some).await?;
+        let catalogue = SchemaInfo::read(session, some).await?;
         for name in some {
-            tables.push(table(session, name, &mut catalogue).await?);
+            tables.push(table(session, name, &catalogue).await?);
         }
     }
     Ok(tables)
@@ -209,8 +212,8 @@ async fn set_if_supported(session: &mut Session, statement: &str) -> Result<(), 
 struct SchemaInfo {
     /// The type and storage engine of each table.
     tables: BTreeMap<TableName, (String, Option<String>)>,
-    columns: BTreeMap<TableName, Vec<Column>>,
-    indexes: BTreeMap<TableName, Indexes>,
+    /// A column of each table that has an unknown encoding in the binary log, and its type.
+    undecodable: BTreeMap<TableName, (String, String)>,
 }
 
 impl SchemaInfo {
@@ -223,8 +226,16 @@ impl SchemaInfo {
         for (schema, table, kind, engine) in session.rows::<(String, String, String, Option<String>)>(sql).await? {
             catalogue.tables.insert(TableName { schema, table }, (kind, engine));
         }
-        catalogue.columns = columns_of(session, names).await?;
-        catalogue.indexes = unique_indexes(session, names).await?;
+        // `/*M!100301 COMPRESSED*/` and `/* mariadb-5.3 */` mark such columns.
+        let sql = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {} AND COLUMN_TYPE LIKE '%*/'",
+            tables_condition(names)
+        );
+        if session.flavor().server().is_mariadb() {
+            for (schema, table, column, kind) in session.rows::<(String, String, String, String)>(sql).await? {
+                catalogue.undecodable.insert(TableName { schema, table }, (column, kind));
+            }
+        }
         Ok(catalogue)
     }
 
@@ -236,31 +247,29 @@ impl SchemaInfo {
     }
 }
 
-async fn table(session: &mut Session, name: &TableName, catalogue: &mut SchemaInfo) -> Result<TableSchema, Error> {
+async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) -> Result<TableSchema, Error> {
     check_engine(name, catalogue)?;
-    let columns = catalogue.columns.remove(name).unwrap_or_default();
-    let indexes = catalogue.indexes.remove(name).unwrap_or_default();
-    let key = choose_key(&indexes, &columns);
-    let used = key.as_ref().map(|key| key.index.clone());
-    let create_sql = exact_text::with_labels(&print(session, name).await?, &columns);
-    let defaults = if session.flavor().has_usable_minimal_images() {
-        Some(defaults::read(session, name, &columns, &create_sql).await?)
-    } else {
-        None
-    };
-    let cascades = cascades::read(session, name, &create_sql).await?;
-    Ok(TableSchema {
-        name: name.clone(),
-        columns,
-        map: None,
-        state: TableState::default(),
-        has_secondary_unique: indexes.keys().any(|index| Some(index) != used.as_ref()),
-        key,
-        schema_collation: None,
-        create_sql,
-        defaults,
-        cascades,
-    })
+    if let Some((column, kind)) = catalogue.undecodable.get(name) {
+        return Err(Error::Unsuitable {
+            object: format!("{name}.{column}"),
+            found: format!("type {kind}").into(),
+            expected: "a column that is not COMPRESSED, and temporal columns in the format of MySQL 5.6.4 or later".into(),
+            fix: format!(
+                "define the column without COMPRESSED, or convert old temporal columns: ALTER TABLE {} FORCE",
+                quote::table(name)
+            ),
+        });
+    }
+    let mut table = TableSchema::defined(name.clone(), read_definition(session, name).await?);
+    if session.flavor().has_usable_minimal_images() {
+        table.defaults = Some(defaults::read(session, &table).await?);
+    }
+    let is_unlogged = !table.cascades.is_empty() && cascades::has_unlogged_cascades(session).await?;
+    table
+        .cascades
+        .iter_mut()
+        .for_each(|cascade| cascade.is_unlogged = is_unlogged);
+    Ok(table)
 }
 
 fn check_engine(name: &TableName, catalogue: &SchemaInfo) -> Result<(), Error> {
@@ -352,117 +361,23 @@ fn tables_condition(names: &[TableName]) -> String {
     format!("(TABLE_SCHEMA IN ({}) AND ({}))", schemas.join(", "), conditions.join(" OR "))
 }
 
-const COLUMN_FIELDS: &str = "COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, EXTRA, CHARACTER_SET_NAME, COLLATION_NAME, \
-     CHARACTER_OCTET_LENGTH, NUMERIC_PRECISION, NUMERIC_SCALE, DATETIME_PRECISION";
-
-/// One row of information_schema.COLUMNS.
-struct ColumnInfo {
-    data_type: String,
-    column_type: String,
-    octets: u64,
-    precision: u64,
-    scale: u64,
-    fsp: u64,
-}
-
 /// Returns a table's columns in definition order; empty if the table does not exist.
 pub(crate) async fn columns(session: &mut Session, name: &TableName) -> Result<Vec<Column>, Error> {
-    let mut columns = columns_of(session, std::slice::from_ref(name)).await?;
-    Ok(columns.remove(name).unwrap_or_default())
+    let found = definition(session, name).await?.unwrap_or_default();
+    Ok(Column::all(&found))
 }
 
-/// Returns the columns of each table in definition order. A table is omitted if it does not exist or has a column of an unknown
-/// type.
+/// Returns the columns of each table in definition order. A table is omitted if it does not exist or its definition cannot be read.
 pub async fn known_columns(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Vec<Column>>, Error> {
-    if names.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    match columns_of(session, names).await {
-        Err(error) if error.is_connection_gone() => return Err(error),
-        Err(_) => {}
-        known => return known,
-    }
+    session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
     let mut all = BTreeMap::new();
     for name in names {
-        match columns(session, name).await {
+        match read_definition(session, name).await {
             Err(error) if error.is_connection_gone() => return Err(error),
-            columns => all.extend(columns.map(|columns| (name.clone(), columns))),
+            found => all.extend(found.map(|table| (name.clone(), Column::all(&table)))),
         }
     }
-    Ok(all)
-}
-
-/// Returns the columns of each table in definition order.
-async fn columns_of(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Vec<Column>>, Error> {
-    let sql = format!(
-        "SELECT {COLUMN_FIELDS}, TABLE_SCHEMA, TABLE_NAME \
-         FROM information_schema.COLUMNS WHERE {} ORDER BY ORDINAL_POSITION",
-        tables_condition(names)
-    );
-    let mut columns: BTreeMap<TableName, Vec<Column>> = BTreeMap::new();
-    for mut row in session.rows::<mysql_async::Row>(sql).await? {
-        let name = TableName {
-            schema: take(&mut row, 11),
-            table: take(&mut row, 12),
-        };
-        let mut column = column(&name, &mut row)?;
-        labels::recover(session, &name, &mut column).await?;
-        columns.entry(name).or_default().push(column);
-    }
-    Ok(columns)
-}
-
-fn column(table: &TableName, row: &mut mysql_async::Row) -> Result<Column, Error> {
-    let described = ColumnInfo {
-        data_type: take::<String>(row, 1).to_lowercase(),
-        column_type: take(row, 2),
-        octets: take::<Option<u64>>(row, 7).unwrap_or(0),
-        precision: take::<Option<u64>>(row, 8).unwrap_or(0),
-        scale: take::<Option<u64>>(row, 9).unwrap_or(0),
-        fsp: take::<Option<u64>>(row, 10).unwrap_or(0),
-    };
-    let name: String = take(row, 0);
-    let kind =
-        kind(&described).ok_or_else(|| {
-            Error::Unsuitable {
-        object: format!("{table}.{name}"),
-        found: format!("type {}", described.column_type).into(),
-        expected:
-            "a MySQL type, or MariaDB's UUID, INET4 or INET6. The column must not be COMPRESSED, and temporal columns must use \
-             the format of MySQL 5.6.4 or later"
-                .into(),
-        fix: if described.column_type.contains("/*") { format!(
-                "define the column without COMPRESSED, or convert old temporal columns: ALTER TABLE {} FORCE",
-                quote::table(table)
-            ) } else { "exclude the table from the job".into() },
-    }
-        })?;
-    let extra: String = take(row, 4);
-    Ok(Column {
-        name,
-        kind,
-        is_nullable: take::<String>(row, 3) == "YES",
-        is_generated: extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED"),
-        charset: validate_name(table, take(row, 5))?,
-        collation: validate_name(table, take(row, 6))?,
-    })
-}
-
-/// Validates the name of a character set or collation. It appears unquoted in statements that write rows, so it must not allow
-/// SQL injection.
-fn validate_name(table: &TableName, name: Option<String>) -> Result<Option<String>, Error> {
-    match name {
-        Some(name) if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => {
-            Err(Error::Unsuitable {
-                object: format!("table {table}"),
-                found: format!("`{}` as the name of a character set", name.escape_debug()).into(),
-                expected: "letters, digits and _".into(),
-                fix: "check which program answers at this server's address: MySQL has no character set of that name".into(),
-            })
-        }
-        // Older servers report utf8mb3 under its alias `utf8`. Normalize the name; all servers accept both spellings.
-        name => Ok(name.map(|name| modern_name(&name))),
-    }
+    restore_session_settings(session, Ok(all)).await
 }
 
 /// Returns the name of a character set or collation with `utf8mb3` in place of its alias `utf8`.
@@ -476,87 +391,6 @@ pub(crate) fn modern_name(name: &str) -> String {
 /// A field of a row of information_schema, whose types are fixed.
 fn take<T: FromValue + Default>(row: &mut mysql_async::Row, at: usize) -> T {
     row.take_opt(at).and_then(Result::ok).unwrap_or_default()
-}
-
-fn kind(described: &ColumnInfo) -> Option<ColumnKind> {
-    use ColumnKind as K;
-    let unsigned = described.column_type.to_lowercase().contains("unsigned");
-    let fsp = u8::try_from(described.fsp).ok()?;
-    let bytes_max = u32::try_from(described.octets).ok()?;
-    if let Some((_, bytes)) = dialect::BINARY_TYPES.iter().find(|(name, _)| *name == described.data_type) {
-        return Some(K::Binary { bytes: *bytes });
-    }
-    Some(match described.data_type.as_str() {
-        // `/*M!100301 COMPRESSED*/` and `/* mariadb-5.3 */` mark columns that have a different encoding in the binary log.
-        name if described.column_type.contains("/*") && !["enum", "set"].contains(&name) => return None,
-        "tinyint" => K::Int { bytes: 1, unsigned },
-        "smallint" => K::Int { bytes: 2, unsigned },
-        "mediumint" => K::Int { bytes: 3, unsigned },
-        "int" => K::Int { bytes: 4, unsigned },
-        "bigint" => K::Int { bytes: 8, unsigned },
-        "decimal" => K::Decimal {
-            precision: u8::try_from(described.precision).ok()?,
-            scale: u8::try_from(described.scale).ok()?,
-        },
-        "float" => K::Float,
-        "double" => K::Double,
-        "bit" => K::Bit {
-            bits: u8::try_from(described.precision).ok()?,
-        },
-        "year" => K::Year,
-        "date" => K::Date,
-        "time" => K::Time { fsp },
-        "datetime" => K::DateTime { fsp },
-        "timestamp" => K::Timestamp { fsp },
-        "char" => K::Char { bytes_max },
-        "varchar" => K::VarChar { bytes_max },
-        "binary" => K::Binary { bytes: bytes_max },
-        "varbinary" => K::VarBinary { bytes_max },
-        "tinyblob" => K::Blob { length_bytes: 1 },
-        "blob" => K::Blob { length_bytes: 2 },
-        "mediumblob" => K::Blob { length_bytes: 3 },
-        "longblob" => K::Blob { length_bytes: 4 },
-        "tinytext" => K::Text { length_bytes: 1 },
-        "text" => K::Text { length_bytes: 2 },
-        "mediumtext" => K::Text { length_bytes: 3 },
-        "longtext" => K::Text { length_bytes: 4 },
-        "json" => K::Json,
-        "vector" => K::Vector,
-        "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"
-        | "geomcollection" | "geometrycollection" => K::Geometry,
-        "enum" => K::Enum {
-            members: definition::labels(&described.column_type),
-        },
-        "set" => K::Set {
-            members: definition::labels(&described.column_type),
-        },
-        _ => return None,
-    })
-}
-
-struct Part {
-    /// `None` if the key part is an expression instead of a column.
-    column: Option<String>,
-    /// Whether the index covers the whole column and is visible. `FORCE INDEX` refuses an invisible index.
-    is_usable: bool,
-}
-
-type Indexes = BTreeMap<String, Vec<Part>>;
-
-async fn unique_indexes(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Indexes>, Error> {
-    let sql = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, COLUMN_NAME, SUB_PART IS NULL AND {} \
-         FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0 AND {} ORDER BY SEQ_IN_INDEX",
-        session.flavor().index_is_visible(),
-        tables_condition(names)
-    );
-    type Columns = (String, String, String, Option<String>, bool);
-    let mut indexes: BTreeMap<TableName, Indexes> = BTreeMap::new();
-    for (schema, table, index, column, is_usable) in session.rows::<Columns>(sql).await? {
-        let of_table = indexes.entry(TableName { schema, table }).or_default();
-        of_table.entry(index).or_default().push(Part { column, is_usable });
-    }
-    Ok(indexes)
 }
 
 #[derive(Debug, Default)]
@@ -577,102 +411,16 @@ impl UniqueIndexNames {
 
 /// Returns the names of the unique indexes of these tables, including the primary keys.
 pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
-    let mut by_table = BTreeMap::new();
+    let mut by_table: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
     for some in names.chunks(TABLES_PER_BATCH) {
-        let found = unique_indexes(session, some).await?.into_iter();
-        by_table.extend(found.map(|(table, indexes)| (table, indexes.into_keys().collect())));
+        let sql = format!(
+            "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0 AND {}",
+            tables_condition(some)
+        );
+        for (schema, table, index) in session.rows::<(String, String, String)>(sql).await? {
+            by_table.entry(TableName { schema, table }).or_default().push(index);
+        }
     }
     let is_folding = folds_names(session).await?;
     Ok(UniqueIndexNames { by_table, is_folding })
-}
-
-/// Chooses the table's key: the primary key, or else the first unique index in name order. The index must be visible, and must
-/// consist of NOT NULL columns without prefixes or expressions.
-fn choose_key(indexes: &Indexes, columns: &[Column]) -> Option<RowKey> {
-    let usable = |(index, parts): (&String, &Vec<Part>)| {
-        let columns = parts
-            .iter()
-            .map(|part| key_column(part, columns))
-            .collect::<Option<Vec<_>>>()?;
-        Some(RowKey {
-            index: index.clone(),
-            columns,
-        })
-    };
-    let primary = indexes.get_key_value("PRIMARY").and_then(usable);
-    primary.or_else(|| indexes.iter().find_map(usable))
-}
-
-fn key_column(part: &Part, columns: &[Column]) -> Option<usize> {
-    let name = part.column.as_ref().filter(|_| part.is_usable)?;
-    let at = columns.iter().position(|column| column.name == *name)?;
-    (!columns[at].is_nullable).then_some(at)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn column(name: &str, is_nullable: bool) -> Column {
-        Column {
-            is_nullable,
-            ..Column::new(name, ColumnKind::Float)
-        }
-    }
-
-    fn index(parts: &[(&str, bool)]) -> Vec<Part> {
-        parts
-            .iter()
-            .map(|(name, is_usable)| Part {
-                column: Some((*name).into()),
-                is_usable: *is_usable,
-            })
-            .collect()
-    }
-
-    #[test]
-    fn table_name_case_mismatch_is_rejected() {
-        let name = |schema: &str, table: &str| TableName::new(schema, table);
-        assert!(check_spelling(&name("Shop", "t"), &name("Shop", "t")).is_ok());
-        let error = check_spelling(&name("Shop", "T"), &name("shop", "t")).unwrap_err();
-        assert!(error.to_string().contains("shop.t"), "{error}");
-    }
-
-    #[test]
-    fn charset_name_cannot_inject_sql() {
-        let name = TableName::new("s", "t");
-        let read = |word: &str| validate_name(&name, Some(word.into()));
-        assert_eq!(read("utf8mb4_0900_ai_ci").unwrap().as_deref(), Some("utf8mb4_0900_ai_ci"));
-        for word in ["", "latin1 x''; DROP TABLE t; -- ", "a b"] {
-            assert!(read(word).is_err(), "{word}");
-        }
-    }
-
-    #[test]
-    fn labels_are_unquoted_and_unescaped() {
-        assert_eq!(
-            definition::labels(r"enum('a','b''c','d,e','','f\\g')"),
-            ["a", "b'c", "d,e", "", r"f\g"]
-        );
-    }
-
-    #[test]
-    fn primary_key_is_preferred() {
-        let columns = [column("a", false), column("b", false)];
-        let indexes = Indexes::from([
-            ("A".into(), index(&[("a", true)])),
-            ("PRIMARY".into(), index(&[("b", true), ("a", true)])),
-        ]);
-        let key = choose_key(&indexes, &columns).unwrap();
-        assert_eq!((key.index.as_str(), key.columns), ("PRIMARY", vec![1, 0]));
-    }
-
-    #[test]
-    fn prefix_or_nullable_unique_key_is_unusable() {
-        let columns = [column("a", false), column("b", true), column("c", false)];
-        let indexes = Indexes::from([("A".into(), index(&[("a", false)])), ("B".into(), index(&[("b", true)]))]);
-        assert_eq!(choose_key(&indexes, &columns), None);
-        let indexes = Indexes::from([("A".into(), index(&[("a", false)])), ("C".into(), index(&[("c", true)]))]);
-        assert_eq!(choose_key(&indexes, &columns).unwrap().index, "C");
-    }
 }

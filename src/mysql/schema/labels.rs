@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::table::exact_text::printed_label;
-use crate::core::table::schema::{Column, ColumnKind, TableName};
+use crate::core::schema::column::ColumnDefinition;
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::literal::Literal;
+use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -27,7 +29,7 @@ struct Recovery<'a> {
     /// The quoted column name.
     column: String,
     is_set: bool,
-    members: &'a mut [String],
+    members: &'a mut [Literal],
     doubtful: BTreeSet<usize>,
 }
 
@@ -35,13 +37,18 @@ struct Recovery<'a> {
 ///
 /// # Errors
 /// `Unsuitable` if the server does not reveal a label.
-pub(super) async fn recover(session: &mut Session, table: &TableName, column: &mut Column) -> Result<(), Error> {
-    let is_set = matches!(column.kind, ColumnKind::Set { .. });
-    let (ColumnKind::Enum { members } | ColumnKind::Set { members }) = &mut column.kind else {
+pub(super) async fn recover(session: &mut Session, table: &TableName, column: &mut ColumnDefinition) -> Result<(), Error> {
+    let is_set = matches!(column.data_type, DataType::Set(_));
+    let (DataType::Enum(members) | DataType::Set(members)) = &mut column.data_type else {
         return Ok(());
     };
-    let doubtful: BTreeSet<usize> = (0..members.len()).filter(|at| members[*at].contains('?')).collect();
-    if doubtful.is_empty() || !SUPPLEMENTARY.contains(&column.charset.as_deref().unwrap_or_default()) {
+    let doubtful: BTreeSet<usize> = (0..members.len()).filter(|at| members[*at].text().contains('?')).collect();
+    if doubtful.is_empty()
+        || !column
+            .collation
+            .as_ref()
+            .is_some_and(|own| SUPPLEMENTARY.contains(&own.charset()))
+    {
         return Ok(());
     }
     let mut recovery = Recovery {
@@ -88,8 +95,10 @@ impl Recovery<'_> {
             found => found?,
         };
         for (at, label) in found {
-            if self.members.get(at) == Some(&printed_label(&label)) && self.doubtful.remove(&at) {
-                self.members[at] = label;
+            if self.members.get(at) == Some(&Literal::Text(label.replace(|own: char| own.len_utf8() == 4, "?")))
+                && self.doubtful.remove(&at)
+            {
+                self.members[at] = Literal::Text(label);
             }
         }
         Ok(())

@@ -125,6 +125,17 @@ impl<'a> Applier<'a> {
             let is_last = matches!(arrived.item, Item::Scope(_));
             let is_start = matches!(arrived.item, Item::Start { .. });
             self.apply(arrived, &mut items, stop).await?;
+            if is_start
+                && self
+                    .target
+                    .progress()
+                    .tables
+                    .iter()
+                    .any(|table| !table.state.plain_columns.is_empty())
+            {
+                // The source task must send the values of these columns, and learns of them from the next subscription.
+                return Ok(StreamEnd::SchemaChanged);
+            }
             if is_start && self.needs_clearing() {
                 self.prepare_tables(&mut items, stop).await?;
             }

@@ -11,6 +11,7 @@ use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
@@ -86,9 +87,9 @@ impl<'a> TableManager<'a> {
 
     /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.
     /// `created` counts the tables that exist so far.
-    pub(crate) async fn start(&mut self, first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
+    pub(crate) async fn start(&mut self, mut first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
         let source_uuid = &first.source_uuid;
-        let tables = &first.tables;
+        let tables = &mut first.tables;
         let (owner, session, _) = self.committer.split();
         create::check_pair(source_uuid, owner.server_uuid())?;
         owner.set_source(source_uuid);
@@ -124,27 +125,32 @@ impl<'a> TableManager<'a> {
     /// Creates the tables that the target lacks.
     async fn create_tables(
         &mut self,
-        tables: &[TableSchema],
+        tables: &mut [TableSchema],
         copy: &[CopyPlan],
         created: &AtomicUsize,
     ) -> Result<Vec<PreparedTable>, Error> {
         let mut prepared = Vec::new();
         let mut existing_tables = Vec::new();
-        for (id, source) in (0..).map(SchemaId).zip(tables) {
+        for (id, at) in (0..).map(SchemaId).zip(0..tables.len()) {
             let is_copied = copy.iter().any(|plan| plan.table == id);
-            prepared.push(self.create_table(tables, source, is_copied, &mut existing_tables).await?);
-            self.register_table(id, source).await?;
+            let mut source = tables[at].clone();
+            prepared.push(
+                self.create_table(tables, &mut source, is_copied, &mut existing_tables)
+                    .await?,
+            );
+            self.register_table(id, &source).await?;
+            tables[at] = source;
             created.store(prepared.len(), Ordering::Relaxed);
         }
         Ok(prepared)
     }
 
     /// Creates a table unless it already exists on the target. `tables` lists all tables of the job. `existing_tables` lists the target
-    /// tables that the new table's foreign keys may reference; the new table is appended to it.
+    /// tables that the new table's foreign keys may reference; the new table is appended to it. Sets the plain columns of `source`.
     pub(crate) async fn create_table(
         &mut self,
         tables: &[TableSchema],
-        source: &TableSchema,
+        source: &mut TableSchema,
         is_copied: bool,
         existing_tables: &mut Vec<TableSchema>,
     ) -> Result<PreparedTable, Error> {
@@ -161,12 +167,17 @@ impl<'a> TableManager<'a> {
         } else {
             Content::Any
         };
-        let table = source.on_target().into_owned();
         let existing = if content == Content::Empty {
             self.tables.existing_table()
         } else {
             ExistingTable::Empty
         };
+        source.choose_plain_columns(session.session().flavor().server());
+        if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
+            let found = inspect::columns(owner.control(), &source.on_target().name).await?;
+            source.keep_generated(&found);
+        }
+        let table = source.on_target().into_owned();
         let prepared = create_if_missing(session.session(), &table, existing_tables, content, existing).await;
         existing_tables.push(table);
         // Roll back, because inspecting a table locks it until the transaction ends.

@@ -35,7 +35,7 @@ use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::table_manager::TableManager;
-use crate::mysql::sink::tables::zoned_checks;
+use crate::mysql::sink::tables::doubtful_checks;
 use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
@@ -310,8 +310,8 @@ impl Sink for Target {
         let ended = Applier::new(self, job, report).run(items, stop).await;
         self.conflicts.stop_following_local_writes();
         let error = ended.as_ref().err().and_then(FlowError::database_error);
-        if let Some(remedy) = error.and_then(|error| zoned_checks::disable_statement(error, &self.progress().tables)) {
-            zoned_checks::disable(self.committer.owner(), &remedy).await?;
+        if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
+            doubtful_checks::disable(self.committer.owner(), &check).await?;
             report.meter().set_large_transaction(None);
             return Ok(StreamEnd::SchemaChanged);
         }

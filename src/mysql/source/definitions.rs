@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::DefinitionProgress;
 use crate::core::scope::selection::SelectedTable;
-use crate::core::sql::token::{Escapes, SqlToken, tokens};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -213,38 +212,5 @@ async fn await_changes(session: &mut Session, table: &TableName) -> Result<(), E
 /// Returns the names of the table and of the parent tables that its foreign keys reference. Renaming any of these tables changes
 /// the table's definition.
 fn names_in(table: &TableSchema) -> BTreeSet<TableName> {
-    let tokens = tokens(&table.create_sql, Escapes::Strings);
-    let name = |at: usize| tokens.get(at).and_then(SqlToken::any_name).map(str::to_owned);
-    let referenced = |(at, token): (usize, &SqlToken)| {
-        let first = token.is_word("references").then(|| name(at + 1))??;
-        let is_qualified = tokens.get(at + 2) == Some(&SqlToken::Other('.'));
-        Some(match is_qualified.then(|| name(at + 3)).flatten() {
-            Some(table) => TableName { schema: first, table },
-            None => TableName::new(&table.name.schema, first),
-        })
-    };
-    let referenced = tokens.iter().enumerate().filter_map(referenced);
-    referenced.chain([table.name.clone()]).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::core::row::layout::tests::table_of;
-    use crate::core::table::schema::ColumnKind;
-
-    #[test]
-    fn table_depends_on_foreign_key_parents() {
-        let child = TableSchema {
-            create_sql: "CREATE TABLE `t` (`references` int, CONSTRAINT `a` FOREIGN KEY (`x`) REFERENCES `p` (`id`), \
-                         CONSTRAINT `b` FOREIGN KEY (`y`) REFERENCES `other`.`q` (`id`))"
-                .into(),
-            ..table_of(vec![ColumnKind::Year], 1)
-        };
-        let names: Vec<String> = names_in(&child).iter().map(ToString::to_string).collect();
-        let own = child.name.to_string();
-        for name in [own.as_str(), &format!("{}.p", child.name.schema), "other.q"] {
-            assert!(names.iter().any(|found| found == name), "{name} is not in {names:?}");
-        }
-    }
+    table.definition.parents().into_iter().chain([&table.name]).cloned().collect()
 }

@@ -10,7 +10,6 @@ use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
@@ -21,29 +20,18 @@ use crate::mysql::source::{definitions, tables};
 use crate::mysql::{meta_schema, quote};
 
 /// Fills in what the binlog lacks: the definitions of tables that enter the job, and the schema's collation if it is unknown.
-/// Steps that create peer's own tables are discarded. For a table that was created from a printed definition, it also lists the
-/// indexes (`core::table::foreign_index`).
+/// Steps that create peer's own tables are discarded.
 ///
 /// # Errors
 /// The source is unreachable, its address now leads to a different server, or the table cannot be replicated.
 pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
-    let has_unknown_indexes = |name: &&TableName| {
-        tables
-            .iter()
-            .any(|table| table.name == **name && (!table.state.is_replayed || !implicit_indexes(table).is_empty()))
-    };
-    let indexed = ddl
-        .indexed_table()
-        .filter(has_unknown_indexes)
-        .filter(|_| spec.sink.executes_ddl())
-        .cloned();
     let schema = ddl.defined_table().map(|table| table.schema.clone());
     let is_new_schema = schema
         .as_ref()
         .is_some_and(|schema| tables.iter().all(|table| table.name.schema != *schema));
     let lacks_collation = schema.is_some() && ddl.schema_collation.is_none();
-    if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation && indexed.is_none() {
+    if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation {
         return Ok(());
     }
     let mut session = session_after(ddl, spec, source_uuid).await?;
@@ -53,10 +41,6 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchem
         } else if lacks_collation {
             ddl.schema_collation = tables::schema_collations(&mut session).await?.remove(&schema);
         }
-    }
-    if let Some(table) = indexed {
-        let indexes = inspect::index_names(&mut session, &table).await?;
-        ddl.indexes = (!indexes.is_empty()).then_some(indexes);
     }
     let found = ddl.excerpt();
     for step in &mut ddl.steps {

@@ -1,26 +1,28 @@
-//! Computes a table's definition after a DDL statement. This is for sinks that have no database server on which to execute the
-//! statement (docs/algorithms/kafka.md#definitions).
+//! Computes the definition that a schema change gives its table, for every kind of sink (docs/algorithms/ddl.md#definitions).
+//!
+//! If the statement is not understood with certainty, its table is looked up on the source and copied again instead.
 
 use tracing::warn;
 
-use crate::core::ddl::interpreter::{self, Unsupported};
+use crate::core::ddl::online_change::swap_intent;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
+use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::index::{IndexOrigin, PRIMARY};
+use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
-use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlSession, DdlStep};
+use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep};
 use crate::core::table::reshape;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::flavor::Flavor;
-use crate::mysql::schema::defaults;
+use crate::mysql::schema::{defaults, inspect};
+use crate::mysql::session::Session;
+use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::tables;
 use crate::mysql::stages::ddl_item;
-
-/// Fallback default collation of a schema. It is used if the job never saw the schema being created and the schema no longer
-/// exists on the source.
-const DEFAULT_COLLATION: &str = "utf8mb4_0900_ai_ci";
 
 /// Resolves a schema change, using the job's tables and catalog as they were before the change.
 #[derive(Debug)]
@@ -31,85 +33,207 @@ pub(crate) struct DdlResolver<'a> {
     pub source_uuid: &'a str,
 }
 
-impl DdlResolver<'_> {
-    /// Sets `ddl.resolution`, and completes the steps.
+/// How a step gives a table its definition.
+#[derive(Clone, Copy)]
+enum Derivation<'a> {
+    Create,
+    Like(&'a TableSchema),
+    Alter(&'a TableSchema),
+}
+
+impl<'a> DdlResolver<'a> {
+    /// Sets `ddl.resolution` and `ddl.intent`, and completes the steps.
     ///
     /// # Errors
     /// The source cannot be asked, or the new definition does not match the job's rules.
     pub(crate) async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
         ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await?;
-        let error = match ddl.steps.iter().find_map(|step| self.definition(step, ddl)).transpose() {
-            Ok(table) => {
-                let table = match table {
-                    Some(table) => Some(Box::new(self.completed(table, ddl).await?)),
-                    None => None,
-                };
-                ddl.resolution = Some(DdlResolution::Known(table));
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        warn!(gtid = %ddl.gtid, reason = %Redactable::sensitive(error.0), "cannot interpret a schema change");
         ddl.resolution = Some(DdlResolution::Known(None));
-        let replace = |table: &TableName| DdlStep::Replace {
-            table: table.clone(),
-            by: None,
-        };
-        match &ddl.steps.clone()[..] {
-            [earlier @ .., DdlStep::Create { table, .. }] => ddl.steps = [earlier, &[replace(table)]].concat(),
-            [DdlStep::Execute { table, .. }, rest @ ..] => {
-                ddl.resolution = Some(DdlResolution::Unknown(table.clone()));
-                ddl.steps = match rest {
-                    [DdlStep::Rename { pairs, .. }] => vec![
-                        DdlStep::Drop { table: table.clone() },
-                        replace(&reshape::name_after(table, pairs)),
-                    ],
-                    _ => vec![replace(table)],
-                };
-            }
-            _ => {}
+        if let Some(DdlStep::Swap { table, ghost }) = ddl.steps.last()
+            && let Some((before, ghost)) = self.known(table).zip(self.catalog.ghost(ghost))
+        {
+            ddl.intent = swap_intent(ghost, before);
+            return self.finish(ddl, reshape::renamed(&ghost.definition, &before.name));
         }
-        ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await
+        let Some((name, derivation)) = ddl.steps.iter().find_map(|step| self.derivation(step)) else {
+            return Ok(());
+        };
+        let mut session = ddl_item::session_after(ddl, self.spec, self.source_uuid).await?;
+        let derived = self.derive(&mut session, ddl, &name, derivation).await?;
+        session.close().await;
+        match derived {
+            Ok(table) => self.finish(ddl, table),
+            Err(reason) => {
+                warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be copied again");
+                copy_instead(ddl);
+                ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await
+            }
+        }
     }
 
-    /// Returns the table definition that results from a step; `None` if the step defines no table.
-    fn definition(&self, step: &DdlStep, ddl: &Ddl) -> Option<Result<TableSchema, Unsupported>> {
-        // Translate the statement first, because the interpreter understands only MySQL's dialect.
-        let mysql = Flavor::default();
-        let is_mariadb = ddl.session.is_mariadb;
-        let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
-        let text = &mysql.translated(text, ddl.session.parse_mode(), is_mariadb);
-        let collation = &mysql.collation(ddl.schema_collation.as_deref().unwrap_or(DEFAULT_COLLATION));
-        let translated = |table: &TableSchema| {
-            let text = mysql.translated(table.create_sql.as_bytes(), DdlSession::default().parse_mode(), is_mariadb);
-            TableSchema {
-                create_sql: String::from_utf8_lossy(&text).into_owned(),
-                ..table.clone()
-            }
-        };
-        let known = |name: &TableName| self.tables.iter().find(|table| table.name == *name).map(translated);
-        let ghost = |name: &TableName| Some(translated(&self.catalog.ghost(name)?.definition));
-        Some(match step {
+    fn known(&self, name: &TableName) -> Option<&'a TableSchema> {
+        self.tables.iter().find(|table| table.name == *name)
+    }
+
+    /// Returns the table that the step defines, and how; `None` if the step defines no table.
+    fn derivation(&self, step: &DdlStep) -> Option<(TableName, Derivation<'a>)> {
+        let (name, derivation) = match step {
             DdlStep::Create { table, like, .. } | DdlStep::Catalog(CatalogChange::GhostCreated { ghost: table, like, .. }) => {
                 match like {
-                    Some(model) => Ok(interpreter::created_like(table, &known(model)?)),
-                    None => interpreter::created(table, text, &ddl.session, collation),
+                    Some(model) => (table, Derivation::Like(self.known(model)?)),
+                    None => (table, Derivation::Create),
                 }
             }
-            DdlStep::Execute { table, .. } => interpreter::altered(&known(table)?, text, &ddl.session, collation),
-            DdlStep::Catalog(CatalogChange::GhostAltered { ghost: name }) => {
-                interpreter::altered(&ghost(name)?, text, &ddl.session, collation)
+            DdlStep::Execute { table } => (table, Derivation::Alter(self.known(table)?)),
+            DdlStep::Catalog(CatalogChange::GhostAltered { ghost }) => {
+                (ghost, Derivation::Alter(&self.catalog.ghost(ghost)?.definition))
             }
-            DdlStep::Swap { table, ghost: name } => Ok(reshape::renamed(&ghost(name)?, table)),
             _ => return None,
-        })
+        };
+        Some((name.clone(), derivation))
     }
 
-    /// Adds the column defaults and the job's mapping to a table definition.
-    async fn completed(&self, mut table: TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
-        let mut session = ddl_item::session_after(ddl, self.spec, self.source_uuid).await?;
-        table.defaults = Some(defaults::from_definition(&mut session, &table.columns, &table.create_sql).await?);
-        session.close().await;
-        with_map(table, &self.spec.scope().selector(), &[]).map_err(|faults| tables::first(Faults(faults)))
+    /// Applies the statement to the model. The source is asked for what the binary log does not say.
+    async fn derive(
+        &self,
+        session: &mut Session,
+        ddl: &mut Ddl,
+        name: &TableName,
+        derivation: Derivation<'_>,
+    ) -> Result<Result<TableSchema, Unsupported>, Error> {
+        let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
+        system_zone::resolve(session, text, &mut ddl.session).await?;
+        let current_indexes = match derivation {
+            Derivation::Alter(before)
+                if before
+                    .definition
+                    .indexes
+                    .iter()
+                    .any(|index| index.origin == IndexOrigin::Unknown) =>
+            {
+                inspect::index_names(session, name).await?
+            }
+            _ => Vec::new(),
+        };
+        // The collation is unknown only if the schema is gone from the source, and so are its tables.
+        let collation = ddl
+            .schema_collation
+            .as_deref()
+            .and_then(|name| SqlCollation::named(name).ok());
+        let context = StatementContext {
+            text,
+            session: &ddl.session,
+            table: name,
+            schema_collation: &collation.unwrap_or_default(),
+            current_indexes: &current_indexes,
+        };
+        let (old, applied) = match derivation {
+            Derivation::Create => (
+                None,
+                TableDefinition::create(context).map(|table| (table, ChangeIntent::default())),
+            ),
+            Derivation::Like(model) => (
+                Some(model),
+                Ok((model.definition.create_like(&name.table), ChangeIntent::default())),
+            ),
+            Derivation::Alter(before) => (Some(before), before.definition.alter(context)),
+        };
+        let (mut definition, intent) = match applied {
+            Ok(applied) => applied,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        if !definition.foreign_keys.is_empty() {
+            let folds_names = inspect::folds_names(session).await?;
+            if let Err(reason) = self.resolve_parents(&mut definition, name, folds_names) {
+                return Ok(Err(reason));
+            }
+        }
+        let mut table = TableSchema::defined(name.clone(), definition);
+        if session.flavor().has_usable_minimal_images() {
+            table.defaults = Some(defaults::of_statement(session, &table).await?);
+            old.into_iter().for_each(|old| keep_float_defaults(old, &mut table, &intent));
+        }
+        ddl.intent = intent;
+        Ok(Ok(table))
+    }
+
+    /// Gives the parents of foreign keys the server's spelling, and fills in the parent columns that a statement omits.
+    fn resolve_parents(&self, definition: &mut TableDefinition, name: &TableName, folds_names: bool) -> Result<(), Unsupported> {
+        let fold = |name: &TableName| TableName::new(name.schema.to_lowercase(), name.table.to_lowercase());
+        let primary_key = |table: &TableDefinition| Some(table.index(PRIMARY)?.columns().map(str::to_owned).collect::<Vec<_>>());
+        let own_key = primary_key(definition);
+        for key in &mut definition.foreign_keys {
+            if folds_names {
+                let folded = fold(&key.parent);
+                let mut names = self.tables.iter().map(|table| &table.name).chain([name]);
+                key.parent = names.find(|known| fold(known) == folded).cloned().unwrap_or(folded);
+            }
+            if key.parent_columns.is_empty() {
+                let found = if key.parent == *name {
+                    own_key.clone()
+                } else {
+                    self.known(&key.parent).and_then(|parent| primary_key(&parent.definition))
+                };
+                key.parent_columns =
+                    found.ok_or_else(|| Unsupported("a foreign key to the primary key of an unknown table".into()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&self, ddl: &mut Ddl, mut table: TableSchema) -> Result<(), Error> {
+        // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.
+        if !self.spec.sink.executes_ddl() {
+            table.cascades.clear();
+            table = with_map(table, &self.spec.scope().selector(), &[]).map_err(|faults| tables::first(Faults(faults)))?;
+        }
+        ddl.resolution = Some(DdlResolution::Known(Some(Box::new(table))));
+        Ok(())
+    }
+}
+
+/// Keeps the known value of each FLOAT default that the statement does not change. A definition from a server has only six digits of it.
+fn keep_float_defaults(old: &TableSchema, new: &mut TableSchema, intent: &ChangeIntent) {
+    let change = TableChange {
+        before: &old.definition,
+        after: &new.definition,
+        intent,
+    };
+    for (at, column) in change.after.columns.iter().enumerate() {
+        let origin = change
+            .origin(&column.name)
+            .filter(|origin| origin.literal_default().is_some() && origin.default == column.default);
+        let from = origin.and_then(|origin| old.columns.iter().position(|own| own.name == origin.name));
+        let is_float = |from: &usize| old.columns[*from].kind == ColumnKind::Float && new.columns[at].kind == ColumnKind::Float;
+        let value = from.filter(is_float).and_then(|from| old.defaults.as_ref()?.get(&from));
+        new.defaults
+            .iter_mut()
+            .for_each(|defaults| defaults.extend(value.map(|value| (at, value.clone()))));
+    }
+}
+
+/// Replaces the step that creates or alters a table with one that looks the table up on the source.
+fn copy_instead(ddl: &mut Ddl) {
+    let replace = |table: &TableName| DdlStep::Replace {
+        table: table.clone(),
+        by: None,
+    };
+    match &ddl.steps.clone()[..] {
+        [earlier @ .., DdlStep::Create { table, .. }] => ddl.steps = [earlier, &[replace(table)]].concat(),
+        [DdlStep::Execute { table }, DdlStep::Rename { pairs, moved }, rest @ ..] => {
+            ddl.resolution = Some(DdlResolution::Unknown(table.clone()));
+            let stays = moved.iter().any(|(_, to)| to.is_some());
+            ddl.steps = vec![ddl.steps[1].clone()];
+            ddl.steps.extend(stays.then(|| replace(&reshape::name_after(table, pairs))));
+            ddl.steps.extend_from_slice(rest);
+        }
+        steps => {
+            for (at, step) in steps.iter().enumerate() {
+                if let DdlStep::Execute { table } = step {
+                    ddl.resolution = Some(DdlResolution::Unknown(table.clone()));
+                    ddl.steps[at] = replace(table);
+                }
+            }
+        }
     }
 }

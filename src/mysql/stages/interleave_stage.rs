@@ -212,20 +212,13 @@ impl InterleaveStage {
             source_uuid,
             ..
         } = &self.args;
-        if spec.sink.executes_ddl() {
-            Box::pin(ddl_item::complete(ddl, spec, tables, source_uuid)).await?;
-        } else {
-            Box::pin(
-                DdlResolver {
-                    spec,
-                    tables,
-                    catalog: &self.args.catalog,
-                    source_uuid,
-                }
-                .resolve(ddl),
-            )
-            .await?;
-        }
+        let resolver = DdlResolver {
+            spec,
+            tables,
+            catalog: &self.args.catalog,
+            source_uuid,
+        };
+        Box::pin(resolver.resolve(ddl)).await?;
         self.end();
         Ok(())
     }

@@ -2,12 +2,13 @@
 //!
 //! It runs after the interleaver and before the sender, because ordering and the copy need whole source rows.
 //! `core::scope::projection` decides what happens to a row. If only the source server can evaluate a filter, the server is
-//! queried first, for all rows of an item at once (`mysql::source::chunks::filter_oracle`).
+//! queried first, for all rows of an item at once (`mysql::source::chunks::filter_oracle`). Before that, it computes
+//! the generated values that MariaDB did not log (`mysql::source::chunks::generated_values`).
 
 use std::collections::HashMap;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::row::change::Row;
+use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::RowError;
 use crate::core::scope::projection::{Projection, ProjectionError};
 use crate::core::stream::item::{Chunk, Item, TxnPart};
@@ -17,12 +18,15 @@ use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
+use crate::mysql::source::chunks::generated_values::{fill, is_computable};
 use crate::mysql::stages::source_start::schema_id;
 
 #[derive(Debug)]
 pub struct Projector {
     /// Tables whose rows are transformed or filtered.
     tables: HashMap<SchemaId, Mapped>,
+    /// Tables with generated values that the source may have to compute, and the ordinals of those columns.
+    computed: HashMap<SchemaId, (TableSchema, Vec<usize>)>,
     oracle: FilterOracle,
 }
 
@@ -38,8 +42,13 @@ impl Projector {
     /// # Errors
     /// A filter does not match its table, because it was built for a different one.
     pub fn new(source: DatabaseSpec, tables: &[TableSchema]) -> Result<Self, Error> {
-        let mut mapped = HashMap::new();
+        let (mut mapped, mut computed) = (HashMap::new(), HashMap::new());
         for (at, table) in tables.iter().enumerate() {
+            let is_wanted = |at: &usize| is_computable(table, *at) && !table.omitted_columns().contains(&table.columns[*at].name);
+            let wanted: Vec<usize> = (0..table.columns.len()).filter(is_wanted).collect();
+            if !wanted.is_empty() {
+                computed.insert(schema_id(at), (table.clone(), wanted));
+            }
             let name = table.name.to_string();
             let projection = Projection::new(table).map_err(|reason| Error::bad_row(&name, reason))?;
             if let Some(projection) = projection {
@@ -48,6 +57,7 @@ impl Projector {
         }
         Ok(Self {
             tables: mapped,
+            computed,
             oracle: FilterOracle::new(source),
         })
     }
@@ -56,7 +66,20 @@ impl Projector {
     ///
     /// # Errors
     /// A row does not match its table's definition, or a query to the source failed.
-    pub async fn project(&mut self, item: Item) -> Result<Item, FlowError> {
+    pub async fn project(&mut self, mut item: Item) -> Result<Item, FlowError> {
+        for (id, (table, wanted)) in &self.computed {
+            let rows = match &mut item {
+                Item::Txn(part) => {
+                    let changes = part.changes.iter_mut().filter(|change| change.table() == *id);
+                    changes.flat_map(|change| whole_rows(change, table.columns.len())).collect()
+                }
+                Item::Chunk(chunk) if chunk.table == *id => chunk.rows.iter_mut().collect(),
+                _ => Vec::new(),
+            };
+            if !rows.is_empty() {
+                Box::pin(fill(&mut self.oracle, table, wanted, rows)).await?;
+            }
+        }
         if self.tables.is_empty() {
             return Ok(item);
         }
@@ -124,6 +147,17 @@ impl Projector {
                 .cached(id, filter.constants(row)?)
                 .expect("every row that is not decided was asked before")),
         }
+    }
+}
+
+/// The images of a change that have all `columns`.
+fn whole_rows(change: &mut Change, columns: usize) -> Vec<&mut Row> {
+    match change {
+        Change::Insert { after: row, .. } | Change::Delete { before: row, .. } => vec![row],
+        Change::Update { before, after, .. } => vec![before, after],
+        Change::Partial { after: Some(after), .. } if (0..columns).all(|at| after.has(at)) => vec![&mut after.row],
+        Change::Partial { .. } => Vec::new(),
+        Change::Cascade(change) => whole_rows(change, columns),
     }
 }
 

@@ -9,14 +9,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::core::job::spec::JobSpec;
+use crate::core::schema::compare::is_unchanged;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::{AffectedTables, ScopeChange};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::definition::without_counter;
-use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
@@ -161,14 +160,14 @@ impl ScopeLookup {
             return Ok(None);
         };
         if backlog > SEARCHED_TRANSACTIONS_MAX
-            || present.is_none_or(|present| without_counter(&present.create_sql) == without_counter(&known.create_sql))
+            || present.is_none_or(|present| is_unchanged(&known.definition, &present.definition))
         {
             return Ok(Some(known));
         }
         if backlog == 0 {
             return Ok(None);
         }
-        let names: Vec<TableName> = foreign_key::parents(&known).into_iter().chain([name.clone()]).collect();
+        let names: Vec<TableName> = known.definition.parents().into_iter().chain([name]).cloned().collect();
         let statements = SchemaChanges::after(position.clone()).next(&mut self.session).await?;
         let is_explained = statements.is_none_or(|statements| statements.iter().any(|statement| statement.may_change(&names)));
         Ok(is_explained.then_some(known))

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tracing::info;
 
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
@@ -34,8 +33,7 @@ use crate::mysql::source::binlog::history::{self, LoggedHistory};
 use crate::mysql::source::binlog::positions::{self, binlog_end};
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
 use crate::mysql::source::binlog::reader::ReaderOptions;
-use crate::mysql::source::binlog::start_position::{self, TimeSearch};
-use crate::mysql::source::binlog::{extent, listing, origin_mark};
+use crate::mysql::source::binlog::{extent, listing, origin_mark, start_definitions, start_position};
 use crate::mysql::source::definitions::{self, Definitions};
 use crate::mysql::source::tables;
 use crate::mysql::stages::{prepared_start, relay};
@@ -269,16 +267,10 @@ async fn begin(
     tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Start, Error> {
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
-    let (executed, tables) = match &spec.source.start {
-        StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => {
-            let found = current_definitions(session, spec, is_copied, tables_read).await?;
-            (found.executed, found.tables)
-        }
-        given => {
-            let prepared = prepared_start::await_none(session).await?;
-            let set = explicit_start(session, spec, given, &source.reader).await?;
-            (set.subtract(&prepared), tables::resolved(session, spec).await?)
-        }
+    let Definitions { executed, tables } = if spec.source.start.is_explicit() {
+        explicit_start(session, spec, &source.reader).await?
+    } else {
+        current_definitions(session, spec, is_copied, tables_read).await?
     };
     let (copy, copy_from, executed) = if is_copied {
         let copy = copy_rows(session, &tables).await?;
@@ -349,39 +341,24 @@ async fn current_definitions(
     }
 }
 
-/// Returns the start position that the job specifies. The server must have executed it, and must still have the binlog after
-/// it.
-async fn explicit_start(
-    session: &mut Session,
-    spec: &JobSpec,
-    start: &StartPoint,
-    reader: &ReaderOptions,
-) -> Result<TransactionSet, Error> {
-    let form = positions::preferred_form(session).await?;
+/// Returns the start position that the job specifies, and the tables that existed there. The server must still have the binlog
+/// after that position.
+async fn explicit_start(session: &mut Session, spec: &JobSpec, reader: &ReaderOptions) -> Result<Definitions, Error> {
     let database = &spec.source.endpoint;
-    let set = match start {
-        StartPoint::Gtid(set) => start_position::checked_set(session, set).await?,
-        StartPoint::File(place) => start_position::executed_before(session, place, form).await?,
-        StartPoint::Time(seconds) => {
-            let place = TimeSearch {
-                session,
-                database,
-                reader,
-                seconds: *seconds,
-            }
-            .find_position()
-            .await?;
-            info!(
-                file = place.file,
-                offset = place.offset,
-                "found the start time in the binary log"
-            );
-            start_position::executed_before(session, &place, form).await?
-        }
-        StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => positions::executed(session, form).await?,
-    };
-    check_purged(session, &set).await?;
-    Ok(set)
+    let prepared = prepared_start::await_none(session).await?;
+    let start = start_position::resolve(session, &spec.source.start, database, reader).await?;
+    check_purged(session, &start).await?;
+    let tables = tables::resolved(session, spec).await?;
+    let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
+    let existed = start_definitions::check(session, spec, database, reader, &start, &names).await?;
+    Ok(Definitions {
+        tables: tables
+            .into_iter()
+            .zip(existed)
+            .filter_map(|(table, existed)| existed.then_some(table))
+            .collect(),
+        executed: start.subtract(&prepared),
+    })
 }
 
 /// Returns the initial copy progress: every table, with nothing copied yet.

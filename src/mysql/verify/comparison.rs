@@ -4,6 +4,8 @@
 //! not transferred. A range whose digests differ is compared again in smaller parts once the target has caught up, and finally
 //! row by row (`core::verify::suspects`). The comparison yields to other users of both databases, and writes only through
 //! `RowHandler`.
+//!
+//! Ranges require that both servers sort the key alike. Otherwise each side lists its keys, and the other side looks them up.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -19,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::json::stored_text;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Key, Row};
 use crate::core::row::key::key_of;
@@ -29,14 +32,15 @@ use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::core::verify::outline;
 use crate::core::verify::report::{ColumnDifference, ListedDifference, Repair, TableResult, VerifyReport};
-use crate::core::verify::request::{KEYS_MAX, RowDigest, RowsRequest, RowsResponse};
+use crate::core::verify::request::{KEYS_MAX, ROWS_MAX, RowDigest, RowsRequest, RowsResponse};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::verify::digester_pool::{DigesterPool, PooledDigester};
-use crate::mysql::verify::row_digest::too_many_differences;
+use crate::mysql::verify::row_digest::{server_sorted_columns, too_many_differences};
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
 const RANGE_ROWS: u64 = 10_000;
@@ -136,9 +140,12 @@ pub(crate) struct RowOutcome {
     pub is_written: bool,
 }
 
-/// Describes how rows of one table differ, and repairs them as requested. Returns the outcome for each row, in order.
+/// Describes how rows of one table differ, and repairs them as requested. The flavor is the target's. Returns the outcome
+/// for each row, in order.
 pub(crate) type RowHandler = Arc<
-    dyn Fn(Arc<TableSchema>, Vec<DifferingRow>, Repair) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>> + Send + Sync,
+    dyn Fn(Arc<TableSchema>, Vec<DifferingRow>, Repair, Flavor) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>>
+        + Send
+        + Sync,
 >;
 
 pub(crate) struct VerifyArgs {
@@ -233,6 +240,8 @@ struct TableComparison<'a> {
     waited: Duration,
     /// The comparison ended because the job copies the table again.
     is_copied_again: bool,
+    /// Whether both servers are known to sort the key alike, and therefore also agree on which keys are equal.
+    has_same_order: bool,
 }
 
 /// Parts of ranges that differ.
@@ -247,7 +256,7 @@ struct DifferingParts {
 impl<'a> TableComparison<'a> {
     async fn open(args: &'a VerifyArgs, at: usize) -> Result<Self, FlowError> {
         let table = args.tables[at].clone();
-        Ok(Self {
+        let mut comparison = Self {
             target: args.digesters.acquire(&args.target, &table.on_target()).await?,
             args,
             at,
@@ -256,7 +265,14 @@ impl<'a> TableComparison<'a> {
             rows: 0,
             waited: Duration::ZERO,
             is_copied_again: false,
-        })
+            has_same_order: true,
+        };
+        if server_sorted_columns(&comparison.table).next().is_some() {
+            let source = comparison.ask(RowsRequest::KeyOrder).await?;
+            let target = comparison.target.digester().answer(&RowsRequest::KeyOrder).await?;
+            comparison.has_same_order = source.key_order == target.key_order;
+        }
+        Ok(comparison)
     }
 
     async fn run(&mut self, cursor: Option<Key>) -> Result<(), FlowError> {
@@ -265,6 +281,15 @@ impl<'a> TableComparison<'a> {
             return Ok(());
         }
         let one_of = order.one_of.max(1);
+        // Derive the offset from the start time, so that each run samples different ranges.
+        let first = hash64(&[self.args.report.borrow().started_at.as_bytes()]) % one_of;
+        if !self.has_same_order {
+            // The cursor is a position in the source's order, so the target's keys are done if there is one.
+            if cursor.is_none() {
+                self.compare_keys_of(Side::Target, None, first).await?;
+            }
+            return self.compare_keys_of(Side::Source, cursor, first).await;
+        }
         // With a rate limit, each request covers one second's worth of rows, split into a few small ranges. This avoids bursts of
         // load that the database's users would notice.
         let (range_rows, ranges) = match order.rows_per_s {
@@ -275,8 +300,6 @@ impl<'a> TableComparison<'a> {
             ),
         };
         let rounds = (ranges / one_of).max(1);
-        // Derive the offset from the start time, so that each run samples different ranges.
-        let first = hash64(&[self.args.report.borrow().started_at.as_bytes()]) % one_of;
         let question = |low| RowsRequest::Ranges {
             low,
             high: None,
@@ -327,6 +350,58 @@ impl<'a> TableComparison<'a> {
         Ok(())
     }
 
+    /// Lists one side's keys after `low`, in that side's own order, and compares the rows with these keys. The target's keys
+    /// reveal extra rows, and the source's keys reveal all other differences. `first` is the first range of a sample.
+    async fn compare_keys_of(&mut self, side: Side, mut low: Option<Key>, first: u64) -> Result<(), FlowError> {
+        let order = self.args.report.borrow().order.clone();
+        let one_of = order.one_of.max(1);
+        loop {
+            let question = RowsRequest::Ranges {
+                low: low.clone(),
+                high: None,
+                rows: PART_ROWS,
+                ranges: u32::try_from(RANGES_PER_BATCH.next_multiple_of(one_of)).unwrap_or(u32::MAX),
+                one_of,
+                first,
+            };
+            let mut lists = Vec::new();
+            let mut measured = 0;
+            for range in self.ask_side(side, question).await?.ranges {
+                let low = std::mem::replace(&mut low, range.high.clone());
+                if let Some(digest) = range.digest {
+                    measured += digest.rows;
+                    lists.push(RowsRequest::Rows { low, high: range.high });
+                }
+            }
+            let listed = match side {
+                Side::Source => self.source_rows(lists).await?.0,
+                Side::Target => self.target_rows(lists).await?,
+            };
+            let rows = listed.len() as u64;
+            // A list is cut off if its range has grown this much since it was measured, so some rows may not be compared.
+            if rows.saturating_sub(measured) > ROWS_MAX as u64 / 2 {
+                self.update_result(|result| result.unsettled += rows - measured);
+            }
+            let keys = listed.into_iter().filter_map(|row| row.key).collect();
+            let mut differences = self
+                .confirm_differences(in_batches(keys).into_iter().map(RowsRequest::Keys).collect())
+                .await?;
+            differences.retain(|found| (found.kind == DifferenceKind::Extra) == (side == Side::Target));
+            self.handle_all(&differences).await?;
+            if side == Side::Source {
+                self.update_result(|result| {
+                    result.rows += rows;
+                    result.cursor.clone_from(&low);
+                });
+            }
+            self.rows += rows;
+            self.throttle(order.rows_per_s).await;
+            if low.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
     /// Returns whether the table exists on the target.
     async fn compare_definitions(&mut self) -> Result<bool, FlowError> {
         let mut tries = 0;
@@ -344,7 +419,7 @@ impl<'a> TableComparison<'a> {
                 .outline
                 .unwrap_or_default();
             let source = source.outline.unwrap_or_default();
-            if source.omits_zero_fractions != target.omits_zero_fractions && !self.table.state.ignores_zero_fractions {
+            if source.omits_zero_fractions() != target.omits_zero_fractions() && !self.table.state.ignores_zero_fractions {
                 Arc::make_mut(&mut self.table).state.ignores_zero_fractions = true;
                 let mut on_target = self.table.on_target().into_owned();
                 on_target.state.ignores_zero_fractions = true;
@@ -356,7 +431,7 @@ impl<'a> TableComparison<'a> {
             }
             if found.differences.is_empty() || tries == OUTLINE_ATTEMPTS {
                 self.args.report.send_modify(|report| report.set_definition(self.at, found));
-                return Ok(!target.parts.is_empty());
+                return Ok(target.definition.is_some());
             }
         }
     }
@@ -502,7 +577,11 @@ impl<'a> TableComparison<'a> {
         let mut differences = self.confirm_differences(ranges).await?;
         // Handle extra rows first, because an extra row may hold a unique value that a missing row needs.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
-        let mut rest = &differences[..];
+        self.handle_all(&differences).await
+    }
+
+    async fn handle_all(&mut self, differences: &[RowDifference]) -> Result<(), FlowError> {
+        let mut rest = differences;
         while !rest.is_empty() {
             let settled = self.handle_differences(&rest[..rest.len().min(REPAIRS_PER_BATCH)]).await?;
             rest = &rest[settled..];
@@ -517,9 +596,12 @@ impl<'a> TableComparison<'a> {
             let report = self.args.report.borrow();
             (report.order.repair, report.remaining_capacity(self.at))
         };
-        // If the report has no room to list more rows, they are only counted, so their contents need not be read.
+        // If the report has no room to list more rows, they are only counted, so their contents need not be read, unless
+        // JSON text may differ in spelling alone.
         let outcomes = match repair {
-            Repair::No if room == 0 => vec![Some(RowOutcome::default()); differences.len()],
+            Repair::No if room == 0 && !self.target.digester().has_json_text() => {
+                vec![Some(RowOutcome::default()); differences.len()]
+            }
             Repair::No => self.outcomes(&differences[..differences.len().min(KEYS_MAX)], repair).await?,
             Repair::Dry | Repair::Apply => self.outcomes(differences, repair).await?,
         };
@@ -571,10 +653,13 @@ impl<'a> TableComparison<'a> {
             ..row
         });
         let known = known.collect();
-        let mut outcomes = (self.args.settle)(self.table.clone(), known, repair).await?.into_iter();
+        let flavor = self.target.digester().flavor();
+        let mut outcomes = (self.args.settle)(self.table.clone(), known, repair, flavor)
+            .await?
+            .into_iter();
         let outcome = |row: Result<DifferingRow, SkipReason>| match row {
             Ok(_) => Some(outcomes.next().unwrap_or_default()),
-            Err(SkipReason::OtherHalf) => None,
+            Err(SkipReason::OtherHalf | SkipReason::SameValues) => None,
             Err(SkipReason::Unreadable(reason)) => Some(RowOutcome {
                 statement: (repair != Repair::No).then(|| format!("-- not written: {reason}")),
                 ..RowOutcome::default()
@@ -593,9 +678,16 @@ impl<'a> TableComparison<'a> {
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         let row = |((found, target), source): ((&RowDifference, FoundRow), FoundRow)| {
-            let target = target.map_err(SkipReason::Unreadable)?;
-            let source = source.map_err(SkipReason::Unreadable)?;
             let has_other_key = |row: &Row| key_of(&on_target, &layout, row).is_ok_and(|key| key != found.key);
+            // If the servers may disagree on which keys are equal, only identical keys identify the same row.
+            let is_same_row = |row: &Row| self.has_same_order || !has_other_key(row);
+            let target = target.map_err(SkipReason::Unreadable)?.filter(is_same_row);
+            let source = source.map_err(SkipReason::Unreadable)?.filter(is_same_row);
+            if let (Some(source), Some(target)) = (&source, &target)
+                && differs_in_spelling(&on_target, &layout, source, target)
+            {
+                return Err(SkipReason::SameValues);
+            }
             if found.kind == DifferenceKind::Extra && source.as_ref().is_some_and(has_other_key) {
                 return Err(SkipReason::OtherHalf);
             }
@@ -659,11 +751,7 @@ impl<'a> TableComparison<'a> {
                 break;
             }
             let question = RowsRequest::Contents(keys[some.clone()].to_vec());
-            let answer = match side {
-                Side::Source => self.ask(question).await,
-                Side::Target => self.target.digester().answer(&question).await.map_err(FlowError::from),
-            };
-            let answer = match answer {
+            let answer = match self.ask_side(side, question).await {
                 // One unreadable row, such as a row too large for a message, fails the whole request. Split the range to isolate
                 // it, so that the other rows can still be read.
                 Err(error) if error.disposition() == Disposition::Fatal => {
@@ -729,6 +817,13 @@ impl<'a> TableComparison<'a> {
         asked.buffered(CONCURRENT_REQUESTS).try_collect().await
     }
 
+    async fn ask_side(&mut self, side: Side, question: RowsRequest) -> Result<RowsResponse, FlowError> {
+        match side {
+            Side::Source => self.ask(question).await,
+            Side::Target => Ok(self.target.digester().answer(&question).await?),
+        }
+    }
+
     async fn ask(&self, question: RowsRequest) -> Result<RowsResponse, FlowError> {
         self.prefetch(question).await
     }
@@ -775,9 +870,29 @@ enum SkipReason {
     Unreadable(String),
     /// The other side has the row under a key that the server treats as equal, and that row is handled instead.
     OtherHalf,
+    /// The row differs only in the spelling of JSON text.
+    SameValues,
 }
 
-#[derive(Clone, Copy)]
+/// Whether the digests of a row differ only because the target spells a JSON document differently. Generated columns are not
+/// read, so they cannot be ruled out as a cause if the table has any.
+fn differs_in_spelling(table: &TableSchema, layout: &RowLayout, source: &Row, target: &Row) -> bool {
+    let mut expected = Vec::new();
+    let mut found = Vec::new();
+    if layout.split(&source.0, &mut expected).is_err() || layout.split(&target.0, &mut found).is_err() {
+        return false;
+    }
+    let mut is_respelled = false;
+    for (column, (expected, found)) in table.columns.iter().zip(expected.into_iter().zip(found)) {
+        if column.is_generated || !stored_text::is_same_in(column, expected, found) {
+            return false;
+        }
+        is_respelled |= expected != found && expected.map(stored_text::of) != found.map(stored_text::of);
+    }
+    is_respelled
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Source,
     Target,

@@ -3,6 +3,5 @@
 
 pub(crate) mod comparison;
 pub(crate) mod digester_pool;
-mod outline;
 pub(crate) mod row_digest;
 pub(crate) mod row_repair;

@@ -11,18 +11,19 @@ use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::row::change::{Key, Row};
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::scope::projection::Projection;
-use crate::core::table::difference::Definition;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
+use crate::core::verify::outline::TableOutline;
 use crate::core::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse};
-use crate::mysql::canonical::{encode_key, select_expression, select_list};
+use crate::mysql::canonical::{encode_key, select_expression, select_written};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect::{self, modern_name};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};
 use crate::mysql::source::chunks::key_range;
-use crate::mysql::verify::outline;
 
 /// How long reads may keep backing off for other users of a table before the request fails.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,11 +102,45 @@ impl RowDigester {
                 );
                 answer.rows = self.rows(&condition).await?;
             }
-            RowsRequest::Outline => answer.outline = Some(outline::read(self.reader.session(), &self.table.name).await?),
+            RowsRequest::Outline => {
+                let session = self.reader.session();
+                answer.outline = Some(TableOutline {
+                    definition: inspect::definition(session, &self.table.name).await?,
+                    server: session.flavor().server(),
+                });
+            }
+            RowsRequest::KeyOrder => answer.key_order = self.key_order().await?,
             RowsRequest::TableNames => {}
         }
         answer.executed = positions::executed_in_every_form(self.reader.session()).await?;
         Ok(answer)
+    }
+
+    pub(super) fn flavor(&self) -> Flavor {
+        self.flavor
+    }
+
+    /// Returns whether the table has a JSON column that this server stores as text.
+    pub(super) fn has_json_text(&self) -> bool {
+        !self.flavor.has_json_type() && self.table.columns.iter().any(|column| column.kind == ColumnKind::Json)
+    }
+
+    /// Names the order of each key column that servers may sort differently. The server is asked, because an existing target
+    /// table may have other collations than the source's.
+    async fn key_order(&mut self) -> Result<Vec<String>, Error> {
+        let mut orders = Vec::new();
+        for column in server_sorted_columns(&self.table) {
+            let sql = format!(
+                "SELECT DATA_TYPE, COLLATION_NAME FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME = {}",
+                quote::table_condition(&self.table.name),
+                quote::text(&column.name)
+            );
+            let found: Option<(String, Option<String>)> = self.reader.session().first(sql).await?;
+            let (data_type, collation) = found.unwrap_or_default();
+            let collation = collation.as_deref().map(modern_name);
+            orders.push(self.flavor.sort_order(&data_type, collation.as_deref()));
+        }
+        Ok(orders)
     }
 
     async fn ranges(
@@ -231,7 +266,7 @@ impl RowDigester {
     async fn contents(&mut self, condition: &str, rows_max: usize) -> Result<Vec<String>, Error> {
         let sql = format!(
             "SELECT {} FROM {} WHERE {condition} AND {} LIMIT {rows_max}",
-            select_list(&self.table, self.flavor),
+            select_written(&self.table, self.flavor),
             self.from(),
             filter_sql(&self.table)?
         );
@@ -354,6 +389,23 @@ fn sum_of(digest: &str) -> String {
     format!("CAST(SUM(CAST(CONV(RIGHT({digest}, 15), 16, 10) AS UNSIGNED)) AS CHAR)")
 }
 
+/// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
+pub(super) fn server_sorted_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
+    use ColumnKind as K;
+    let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
+    columns.filter(|column| {
+        let is_number = matches!(
+            column.kind,
+            K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. }
+        );
+        let is_temporal = matches!(
+            column.kind,
+            K::Year | K::Date | K::Time { .. } | K::DateTime { .. } | K::Timestamp { .. }
+        );
+        !is_number && !is_temporal
+    })
+}
+
 fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {
     match &table.key {
         Some(key) => key_range::condition(table, key, low, high),
@@ -376,10 +428,12 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
     let target = table.on_target();
     let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
-    let definition = Definition::new(&target.create_sql).ok();
     let is_stored = |column: &Column| {
-        let line = definition.as_ref().and_then(|definition| definition.column(&column.name));
-        !column.is_generated || line.is_some_and(|line| line.contains(") STORED") && !line.contains(") VIRTUAL"))
+        !column.is_generated
+            || target
+                .definition
+                .column(&column.name)
+                .is_some_and(ColumnDefinition::is_stored)
     };
     let travels = target.columns.iter().enumerate().filter(|(_, column)| is_stored(column));
     let columns: Vec<&Column> = travels.map(|(at, _)| &table.columns[name(at)]).collect();

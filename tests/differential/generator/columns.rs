@@ -1,12 +1,19 @@
 //! Column definitions, and the clauses of ALTER TABLE.
 
 use super::Generator;
+use super::capabilities::Capability;
 use crate::differential::catalog::{Column, Table};
+use crate::support::servers::Dialect;
 
 impl Generator<'_, '_> {
     /// A short text for a default, a label or an expression.
     pub(super) fn word(&mut self) -> &'static str {
-        if self.sometimes("emoji", 15) {
+        // MySQL 5.7 and MariaDB print an emoji in a definition as `?` (docs/reference/servers.md).
+        self.word_with(self.source == self.target)
+    }
+
+    pub(super) fn word_with(&mut self, allows_emoji: bool) -> &'static str {
+        if self.sometimes("emoji", 15) && allows_emoji {
             self.one_of(&["😀", "👍x"])
         } else {
             self.one_of(&["x", "groß", "it''s", "é"])
@@ -26,7 +33,9 @@ impl Generator<'_, '_> {
     }
 
     pub(super) fn column_type(&mut self) -> String {
-        match self.random.below(16) {
+        match self.random.below(21) {
+            16..20 if self.has("dialect") => self.dialect_type().to_owned(),
+            20 if self.has("volatile") => self.volatile_type().to_owned(),
             0 => "BIGINT".to_owned(),
             1 => "INT NOT NULL DEFAULT 7".to_owned(),
             2 | 3 => "VARCHAR(20)".to_owned(),
@@ -48,12 +57,25 @@ impl Generator<'_, '_> {
 
     /// The type and expression of a column that is generated from `base`.
     pub(super) fn generated_type(&mut self, base: &str, base_type: &str) -> Option<String> {
-        let storage = self.one_of(&["STORED", "VIRTUAL"]);
+        let stored = if self.source == Dialect::MariaDb && self.chance(50) {
+            "PERSISTENT"
+        } else {
+            "STORED"
+        };
+        let storage = self.one_of(&[stored, "VIRTUAL"]);
         Some(match base_type.split([' ', '(']).next()?.to_lowercase().as_str() {
             "int" | "bigint" if self.chance(50) => format!("BIGINT AS ({base} * 2 + 1) {storage}"),
             "int" | "bigint" => format!("VARCHAR(9) AS (IF({base} % 2 = 0, '{}', '-')) {storage}", self.word()),
             "varchar" => format!("VARCHAR(90) AS (CONCAT({base}, '{}')) {storage}", self.word()),
-            "timestamp" => format!("DATE AS (DATE({base})) STORED"),
+            // MariaDB does not always log the values from which a job learns the time zone (docs/reference/servers.md).
+            "timestamp" if self.source != Dialect::MariaDb => format!("DATE AS (DATE({base})) STORED"),
+            "json" if self.source != Dialect::MySql57 && self.target_has(Capability::JsonValueFunction) && self.chance(40) => {
+                let path = if self.sometimes("json-boolean", 30) { "$.b" } else { "$.n" };
+                format!("VARCHAR(90) AS (JSON_VALUE({base}, '{path}')) {stored}")
+            }
+            "json" if self.source == Dialect::MariaDb || self.chance(40) => {
+                format!("VARCHAR(90) AS (JSON_UNQUOTE(JSON_EXTRACT({base}, '$.w[0]'))) {stored}")
+            }
             "json" => format!("VARCHAR(90) AS ({base} ->> '$.n') {storage}"),
             _ => return None,
         })
@@ -65,7 +87,21 @@ impl Generator<'_, '_> {
         } else {
             String::new()
         };
-        format!("{name}CHECK (CONCAT({column}) <> 'no {}')", self.word())
+        // Whether a number's text can be compared with a literal depends on the family's rules for collations.
+        if self.source == self.target && self.chance(70) {
+            format!("{name}CHECK (CONCAT({column}) <> 'no {}')", self.word())
+        } else {
+            format!("{name}CHECK (LENGTH({column}) >= 0 AND LENGTH({column}) <= 999)")
+        }
+    }
+
+    /// Picks a column that a check or a generated column may refer to.
+    pub(super) fn operand<'t>(&mut self, table: &'t Table) -> Option<&'t Column> {
+        let allows_keys = self.target_has(Capability::ExpressionOnKey);
+        let is_key = |column: &Column| {
+            column.name == table.key().name || column.is_reference() || column.definition.contains("AUTO_INCREMENT")
+        };
+        self.pick(table.writable_columns().filter(|column| allows_keys || !is_key(column)))
     }
 
     pub(super) fn alter_table(&mut self) -> Option<()> {
@@ -103,15 +139,26 @@ impl Generator<'_, '_> {
         let column = self.pick(table.columns.iter().filter(|column| column.name != table.key().name));
         Some(match self.random.below(26) {
             0..5 => format!(
-                "ADD COLUMN {} {}{}",
-                self.fresh("c"),
-                self.column_type(),
+                "ADD COLUMN {} {}{}{}",
+                self.column_name(),
+                if self.sometimes("volatile", 12) {
+                    self.volatile_type().to_owned()
+                } else {
+                    self.column_type()
+                },
+                self.comment(),
                 self.position(table)
             ),
             5..7 if self.has("generated") => {
-                let base = self.pick(table.writable_columns())?;
-                let definition = self.generated_type(&base.name, &base.data_type)?;
-                format!("ADD COLUMN {} {definition}{}", self.fresh("g"), self.position(table))
+                let base = self.operand(table)?;
+                let base_type = if base.is_json() { "json" } else { &base.data_type };
+                let definition = self.generated_type(&base.name, base_type)?;
+                format!(
+                    "ADD COLUMN {} {definition}{}{}",
+                    self.fresh("g"),
+                    self.comment(),
+                    self.position(table)
+                )
             }
             7..10 => format!("DROP COLUMN {}", column?.name),
             10..12 => format!(
@@ -123,13 +170,13 @@ impl Generator<'_, '_> {
             12 => format!(
                 "CHANGE COLUMN {} {} {}",
                 column?.name,
-                self.fresh("c"),
+                self.column_name(),
                 self.changed_type(column?)?
             ),
             13 => format!("RENAME COLUMN {} TO {}", column?.name, self.fresh("c")),
             14 if self.sometimes("primary-key", 30) => format!("RENAME COLUMN {} TO {}", table.key().name, self.fresh("id")),
             14 => format!("MODIFY {} BIGINT NOT NULL", table.key().name),
-            15 => format!("ADD INDEX ({})", self.indexable(table)?),
+            15 => format!("ADD INDEX ({}){}", self.indexable(table)?, self.comment()),
             16 if self.has("unique") => format!("ADD UNIQUE KEY {} ({})", self.fresh("uq"), self.indexable(table)?),
             17 if self.chance(50) => format!("DROP INDEX {}", self.pick(&table.indexes)?),
             17 => format!("RENAME INDEX {} TO {}", self.pick(&table.indexes)?, self.fresh("ix")),
@@ -141,9 +188,13 @@ impl Generator<'_, '_> {
             },
             21 if self.has("charset") => format!("CONVERT TO CHARACTER SET {}", self.charset()),
             22 if self.has("charset") => format!("DEFAULT CHARACTER SET {}", self.charset()),
-            23 if self.has("check") => match self.pick(&table.checks) {
+            23 if self.has("check") && self.target_has(Capability::Check) => match self.pick(&table.checks) {
+                Some(check) if self.source == Dialect::MariaDb => format!("DROP CONSTRAINT {check}"),
                 Some(check) => format!("DROP CHECK {check}"),
-                None => format!("ADD {}", self.check(&column?.name)),
+                None => {
+                    let operand = self.operand(table)?;
+                    format!("ADD {}", self.check(&operand.name))
+                }
             },
             24 if column?.data_type.starts_with("varchar") => format!("ALTER {} SET DEFAULT '{}'", column?.name, self.word()),
             25 => self
@@ -169,13 +220,17 @@ impl Generator<'_, '_> {
         Some(format!("DROP PRIMARY KEY, ADD PRIMARY KEY ({key}, {})", second.name))
     }
 
-    fn changed_type(&mut self, column: &Column) -> Option<String> {
+    pub(super) fn changed_type(&mut self, column: &Column) -> Option<String> {
         let changes_values = !self.options.kafka && self.chance(30);
         Some(match column.data_type.split('(').next()? {
             _ if column.is_generated() => return None,
             "int" if changes_values => self.one_of(&["VARCHAR(20)", "DECIMAL(12,1)"]).to_owned(),
             "int" | "bigint" => "BIGINT".to_owned(),
             "varchar" if changes_values && self.has("charset") => format!("VARCHAR(30) CHARACTER SET {}", self.charset()),
+            // MariaDB would turn a unique key on the column into a hash of the whole text.
+            "varchar" if self.source == Dialect::MariaDb && !self.target_has(Capability::LongUniqueKey) => {
+                "VARCHAR(40)".to_owned()
+            }
             "varchar" => self.one_of(&["VARCHAR(40)", "VARCHAR(300)", "TEXT"]).to_owned(),
             "enum" => "VARCHAR(20)".to_owned(),
             "decimal" if changes_values => "DECIMAL(12,1)".to_owned(),
@@ -194,15 +249,23 @@ impl Generator<'_, '_> {
         }
     }
 
-    fn indexable(&mut self, table: &Table) -> Option<String> {
+    pub(super) fn indexable(&mut self, table: &Table) -> Option<String> {
         let is_indexable = |column: &&Column| !column.data_type.ends_with("text") && column.data_type != "json";
         Some(self.pick(table.columns.iter().filter(is_indexable))?.name.clone())
+    }
+
+    fn latin1_operand<'t>(&self, table: &'t Table) -> &'t str {
+        if self.target_has(Capability::ExpressionOnKey) {
+            &table.key().name
+        } else {
+            "'!'"
+        }
     }
 
     pub(super) fn latin1_client(&mut self) -> Option<()> {
         let (table, column) = (self.table(|_| true)?, self.fresh("c"));
         let definition = match self.random.below(3) {
-            0 if self.has("generated") => format!("VARCHAR(30) AS (CONCAT('groß', {})) STORED", table.key().name),
+            0 if self.has("generated") => format!("VARCHAR(90) AS (CONCAT('groß', {})) STORED", self.latin1_operand(&table)),
             1 => "ENUM('a','b','groß') DEFAULT 'groß'".to_owned(),
             _ => "VARCHAR(20) DEFAULT 'groß'".to_owned(),
         };

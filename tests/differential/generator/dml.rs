@@ -29,7 +29,7 @@ impl Generator<'_, '_> {
         self.pick(ids)
     }
 
-    fn new_id(&mut self) -> String {
+    pub(super) fn new_id(&mut self) -> String {
         self.next_id += 1;
         self.next_id.to_string()
     }
@@ -43,14 +43,24 @@ impl Generator<'_, '_> {
             return self.pick(ids).unwrap_or_else(|| "NULL".to_owned());
         }
         let number = self.fresh("");
-        let may_be_narrow = table.definition.contains("latin1") || table.definition.contains("utf8mb3");
-        let word = if may_be_narrow { "é" } else { self.word() };
+        let may_be_narrow = table.definition.contains("latin1")
+            || table.definition.contains("utf8mb3")
+            || table.definition.contains("utf8 ")
+            || table.definition.ends_with("utf8");
+        let word = if may_be_narrow { "é" } else { self.word_with(true) };
         match column.data_type.split('(').next().unwrap() {
-            "int" | "bigint" => number,
+            _ if column.is_json() => format!("JSON_OBJECT('n', {number}, 'w', JSON_ARRAY('{word}', 1.5, NULL), 'b', TRUE)"),
+            "int" | "bigint" | "binary" => number,
+            "tinyint" | "bit" | "year" => self.random.below(16).to_string(),
+            "float" | "double" => format!("{number}.1"),
+            "time" => format!("'12:{:02}:00'", self.serial % 60),
+            // MariaDB sorts such values by their last group first.
+            "uuid" => format!("'{:08x}-0000-1000-8000-{:012x}'", self.random.below(1 << 32), self.serial),
+            "inet6" => format!("'2001:db8::{:x}'", self.serial),
+            "inet4" => format!("'10.0.{}.{}'", self.serial / 256, self.serial % 256),
             "decimal" => format!("{number}.25"),
             "enum" => (1 + self.random.below(3)).to_string(),
             "set" => self.random.below(8).to_string(),
-            "json" => format!("JSON_OBJECT('n', {number}, 'w', JSON_ARRAY('{word}', 1.5, NULL))"),
             "timestamp" | "datetime" => format!("'2024-03-{:02} {:02}:30:00'", 1 + self.serial % 28, self.random.below(24)),
             "date" => "'2024-02-29'".to_owned(),
             "varbinary" => format!("'b{number}'"),
@@ -92,21 +102,30 @@ impl Generator<'_, '_> {
         let last = first + 100 + self.random.below(150);
         let value = |column: &Column| match table.foreign_key_on(&column.name) {
             None if column.is_integer() || column.data_type.starts_with("var") => "i".to_owned(),
+            None if column.data_type == "uuid" => "CONCAT(LEFT(MD5(i), 8), '-0000-1000-8000-', LPAD(i, 12, 0))".to_owned(),
+            None if column.data_type == "inet6" => "CONCAT('2001:db8:1::', HEX(i))".to_owned(),
             _ => self.value(table, column),
         };
         let values = table.writable_columns().map(value).collect::<Vec<_>>().join(", ");
-        let numbers = format!("WITH RECURSIVE n (i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n WHERE i < {last})");
+        // MySQL 5.7 has no recursive queries.
+        let digits = (0..16)
+            .map(|digit| format!("SELECT {digit} AS d"))
+            .collect::<Vec<_>>()
+            .join(" UNION ");
+        let numbers =
+            format!("(SELECT {first} + x.d * 16 + y.d AS i FROM ({digits}) x, ({digits}) y) n WHERE i <= {last} ORDER BY i");
         let (name, columns) = (&table.name, column_list(table));
         self.trial
-            .run(&format!("INSERT INTO {name} ({columns}) {numbers} SELECT {values} FROM n"));
+            .run(&format!("INSERT INTO {name} ({columns}) SELECT {values} FROM {numbers}"));
         (self.next_id, self.serial) = (last, last);
     }
 
     pub(super) fn update(&mut self, table: &Table, condition: &str) -> Option<String> {
         let column = self.pick(table.writable_columns().filter(|column| column.name != table.key().name))?;
-        let value = match column.data_type.as_str() {
-            "json" if self.chance(50) => format!("JSON_SET({}, '$.n', {})", column.name, self.fresh("")),
-            _ => self.value(table, column),
+        let value = if column.is_json() && self.chance(50) {
+            format!("JSON_SET({}, '$.n', {})", column.name, self.fresh(""))
+        } else {
+            self.value(table, column)
         };
         Some(format!(
             "UPDATE {} SET {} = {value} WHERE {condition}",

@@ -2,15 +2,20 @@
 //!
 //! The choices depend only on the seed and on the source's tables, never on the job, so a seed always gives the same script.
 
+mod capabilities;
 mod columns;
+mod dialects;
 mod dml;
 mod online;
 mod tables;
+mod values;
 
 use crate::differential::catalog::{self, Table};
 use crate::differential::script::{Event, Options};
+use crate::differential::session::{Session, TARGET};
 use crate::differential::trial::Trial;
 use crate::support::random::Random;
+use crate::support::servers::Dialect;
 
 /// Accepted statements per seed after the job's submission, at least.
 const STATEMENTS: usize = 30;
@@ -20,11 +25,12 @@ const ANCHOR: &str = "anchor";
 
 /// The features that `DIFFERENTIAL_WITHOUT` can disable.
 const FEATURES: &str = "renamed two-schemas copy start-race pause kill resync keyless like select database rename truncate drop partition \
-    foreign-key cascade self-reference implicit-index unchecked generated timestamp check charset emoji latin1 json primary-key \
-    auto-increment unique system-time-zone gh-ost pt-osc";
+    foreign-key cascade self-reference implicit-index unchecked generated timestamp check charset emoji latin1 json json-boolean primary-key \
+    auto-increment unique system-time-zone gh-ost pt-osc dialect odd-names volatile conversion odd-key";
 
-/// These change keys, rows or values without row events, which no consumer can follow.
-const NOT_FOR_KAFKA: &str = "renamed keyless partition cascade unchecked primary-key auto-increment";
+/// These change keys, rows or values without row events, which no consumer can follow, or use syntax that ours does not parse.
+const NOT_FOR_KAFKA: &str =
+    "renamed keyless partition cascade unchecked primary-key auto-increment dialect odd-names volatile conversion odd-key";
 
 fn is_enabled(feature: &str, kafka: bool) -> bool {
     let without = std::env::var("DIFFERENTIAL_WITHOUT").unwrap_or_default();
@@ -41,11 +47,20 @@ pub fn options(seed: u64, kafka: bool) -> Options {
         kafka,
         renamed: random.below(3) == 0 && is_enabled("renamed", kafka),
         two_schemas: random.below(3) == 0 && is_enabled("two-schemas", kafka),
+        may_refuse: false,
     }
 }
 
 pub fn generate(seed: u64, trial: &mut Trial<'_>) {
+    let source = trial.reader().dialect();
+    let target = if trial.script().options.kafka {
+        source
+    } else {
+        Session::open(*TARGET).dialect()
+    };
     let mut generator = Generator {
+        source,
+        target,
         random: Random(seed),
         options: trial.script().options,
         trial,
@@ -59,6 +74,8 @@ pub fn generate(seed: u64, trial: &mut Trial<'_>) {
 }
 
 struct Generator<'a, 'w> {
+    source: Dialect,
+    target: Dialect,
     random: Random,
     options: Options,
     trial: &'a mut Trial<'w>,
@@ -125,7 +142,7 @@ impl Generator<'_, '_> {
 
     /// Tries one step. `None` means that no table was suitable.
     fn statement(&mut self) -> Option<()> {
-        match self.random.below(100) {
+        match self.random.below(122) {
             _ if self.tables.is_empty() => self.create_table(),
             0..9 if self.tables.len() < 6 => self.create_table(),
             9..11 if self.has("like") => self.create_like()?,
@@ -146,7 +163,11 @@ impl Generator<'_, '_> {
             59..66 => self.transaction(),
             66..68 if self.has("unique") => self.swap_unique_values()?,
             68 if self.has("unchecked") => self.unchecked_delete()?,
-            69.. => {
+            100..114 if self.has("dialect") => self.dialect_statement()?,
+            114..119 if self.has("conversion") => self.convert_column()?,
+            119..121 if self.has("odd-key") => self.create_with_odd_key()?,
+            121 if self.has("odd-key") && self.has("cascade") => self.cascade_over_strings()?,
+            69..100 => {
                 let table = self.table(|_| true)?;
                 let sql = self.dml(&table)?;
                 self.trial.run(&sql);

@@ -32,9 +32,7 @@ impl Generator<'_, '_> {
     }
 
     pub(super) fn gh_ost(&mut self) -> Option<()> {
-        let table = self
-            .table_without_foreign_keys()
-            .filter(|table| !table.primary_key.is_empty())?;
+        let table = self.table_without_foreign_keys().filter(Table::has_numeric_primary_key)?;
         let (schema, bare, key) = (table.schema(), table.bare_name(), &table.key().name);
         let name = format!("`{schema}`.`{bare}`");
         let [ghost, changelog, old] = ["gho", "ghc", "del"].map(|suffix| format!("`{schema}`.`_{bare}_{suffix}`"));
@@ -94,7 +92,7 @@ impl Generator<'_, '_> {
         let refers_to_itself = |table: &Table| table.foreign_keys.iter().any(|key| key.parent == table.name);
         // SHOW CREATE TABLE, which the tool copies, prints some characters as `?`.
         let is_suitable =
-            |table: &Table| !table.primary_key.is_empty() && !refers_to_itself(table) && !table.definition.contains('?');
+            |table: &Table| table.has_numeric_primary_key() && !refers_to_itself(table) && !table.definition.contains('?');
         let parents: Vec<_> = self
             .tables
             .iter()
@@ -187,7 +185,7 @@ impl Generator<'_, '_> {
     }
 
     /// Runs statements as a part of the latest step, up to the first that is refused.
-    fn append_all(&mut self, statements: &[String]) -> bool {
+    pub(super) fn append_all(&mut self, statements: &[String]) -> bool {
         statements.iter().all(|sql| self.trial.append(sql))
     }
 }

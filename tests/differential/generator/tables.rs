@@ -1,14 +1,16 @@
 //! Statements about whole tables and schemas, foreign keys, and partitions.
 
 use super::Generator;
+use super::capabilities::Capability;
 use crate::differential::catalog::Table;
+use crate::support::servers::Dialect;
 
 const RANGES: &str =
     "(PARTITION p0 VALUES LESS THAN (10), PARTITION p1 VALUES LESS THAN (40), PARTITION p2 VALUES LESS THAN (5000))";
 
 impl Generator<'_, '_> {
     /// Names come from a small set, so that a name often means different tables over time.
-    fn free_name_in(&mut self, schema: &str) -> String {
+    pub(super) fn free_name_in(&mut self, schema: &str) -> String {
         let names = (1..=8).map(|number| format!("{schema}.t{number}"));
         let free: Vec<_> = names.filter(|name| self.named(name).is_none()).take(3).collect();
         self.pick(free).unwrap_or_else(|| self.fresh(&format!("{schema}.u")))
@@ -64,13 +66,13 @@ impl Generator<'_, '_> {
     }
 
     fn push_column(&mut self, parts: &mut Vec<String>) {
-        let (column, data_type) = (self.fresh("c"), self.column_type());
-        parts.push(format!("{column} {data_type}"));
+        let (column, data_type) = (self.column_name(), self.column_type());
+        parts.push(format!("{column} {data_type}{}", self.comment()));
         let is_indexable = data_type.contains("INT") || data_type.starts_with("VAR");
         match self.random.below(10) {
             0 if is_indexable => parts.push(format!("KEY ({column})")),
             1 | 2 if is_indexable && self.has("unique") => parts.push(format!("UNIQUE KEY ({column})")),
-            3 if self.has("check") => parts.push(self.check(&column)),
+            3 if self.has("check") && self.target_has(Capability::Check) => parts.push(self.check(&column)),
             4 | 5 if self.has("generated") => {
                 let definition = self.generated_type(&column, &data_type);
                 parts.extend(definition.map(|definition| format!("{} {definition}", self.fresh("g"))));
@@ -150,7 +152,7 @@ impl Generator<'_, '_> {
     fn parent_for(&mut self, schema: &str, child: &str) -> Option<Table> {
         let (any_schema, any_table) = (self.chance(20), self.sometimes("self-reference", 40));
         self.table(|table| {
-            let is_suitable = table.primary_key.len() == 1 && !table.is_partitioned();
+            let is_suitable = table.primary_key.len() == 1 && table.has_numeric_primary_key() && !table.is_partitioned();
             is_suitable && (any_schema || table.schema() == schema) && (any_table || table.name != child)
         })
     }
@@ -170,7 +172,13 @@ impl Generator<'_, '_> {
         } else {
             String::new()
         };
-        constraint += &format!("FOREIGN KEY ({column}) REFERENCES {parent} ({parent_column})");
+        // MariaDB uses this as the name of the constraint, and MySQL as that of the index.
+        let name = if self.source == Dialect::MariaDb && constraint.is_empty() && self.chance(40) {
+            self.fresh("fk") + " "
+        } else {
+            String::new()
+        };
+        constraint += &format!("FOREIGN KEY {name}({column}) REFERENCES {parent} ({parent_column})");
         for (event, percent) in [("DELETE", 85), ("UPDATE", 50)] {
             if self.chance(percent) {
                 constraint += &format!(" ON {event} {}", self.action());
@@ -205,7 +213,7 @@ impl Generator<'_, '_> {
         let parent = self.parent_for(child.schema(), &child.name)?;
         let data_type = &parent.key().data_type;
         let unused = child.writable_columns().find(|column| {
-            column.name.starts_with('r') && column.data_type == *data_type && child.foreign_key_on(&column.name).is_none()
+            column.is_reference() && column.data_type == *data_type && child.foreign_key_on(&column.name).is_none()
         });
         let column = unused.map_or_else(|| self.fresh("r"), |column| column.name.clone());
         if unused.is_none() {

@@ -8,9 +8,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::ddl::statement::{self, DdlStatement};
 use peer::core::row::change::{Change, Row};
-use peer::core::sql::token::ParseMode;
 use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::schema_change::DdlKind;
+use peer::core::stream::schema_change::{DdlKind, DdlSession};
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
@@ -146,11 +145,11 @@ impl Recorder {
     }
 
     async fn stream(&mut self, sql: String) -> Vec<Step> {
-        let reading = ParseMode {
-            sql_mode: 0,
-            client_collation: 255,
+        let session = DdlSession {
+            default_schema: self.schema.clone(),
+            ..DdlSession::default()
         };
-        if let Some(statement) = statement::read(sql.as_bytes(), reading, &self.schema) {
+        if let Some(statement) = statement::read(sql.as_bytes(), &session) {
             self.reader = None;
             self.execute(&sql).await;
             return self.ddl(sql, statement).await;

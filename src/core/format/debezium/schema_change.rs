@@ -17,9 +17,9 @@ use crate::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEve
 use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RecordTable, own_key_names};
 use crate::core::format::topic::{TopicList, sanitized};
+use crate::core::sql::name::quoted;
 use crate::core::sql::token::{Escapes, tokens};
 use crate::core::stream::schema_change::DdlKind;
-use crate::core::table::definition::quoted;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 
 #[derive(Debug)]
@@ -153,7 +153,9 @@ impl<'a> Statement<'a> {
                 statements.extend(recreate.map(|sql| Self::for_database(sql, database)));
             }
             statements.push(Self::for_database(format!("USE {}", quoted(database)), database));
-            let create = |table: &&'a TableSchema| Self::for_table(&table.create_sql, "CREATE", &table.name, Some(table));
+            let create = |table: &&'a TableSchema| {
+                Self::for_table(&table.definition.show(&table.name), "CREATE", &table.name, Some(table))
+            };
             statements.extend(tables.iter().map(create));
         }
         statements

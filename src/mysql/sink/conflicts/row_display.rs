@@ -10,6 +10,7 @@ use serde_json::Value as Json;
 
 use crate::core::apply::conflict::RowDisplay;
 use crate::core::apply::group::GroupTable;
+use crate::core::json::stored_text::{self, VERBATIM};
 use crate::core::row::change::Row;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind};
@@ -46,7 +47,7 @@ pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
     image
 }
 
-/// Returns the columns whose bytes differ between two rows of a table. Generated columns are skipped.
+/// Returns the columns whose values differ between two rows of a table. Generated columns are skipped.
 pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
@@ -54,7 +55,8 @@ pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec
         return Vec::new();
     }
     let columns = table.schema.columns.iter().zip(ours.into_iter().zip(theirs));
-    let different = columns.filter(|(column, (source, target))| !column.is_generated && source != target);
+    let different =
+        columns.filter(|(column, (source, target))| !column.is_generated && !stored_text::is_same_in(column, *source, *target));
     let shown = |column: &Column, raw: Option<&[u8]>| raw.map_or(Json::Null, |raw| value(column, raw));
     different
         .map(|(column, (source, target))| ColumnDifference {
@@ -71,6 +73,9 @@ pub(crate) fn unreadable(reason: &str) -> RowDisplay {
 }
 
 fn value(column: &Column, raw: &[u8]) -> Json {
+    if let (ColumnKind::Json, [VERBATIM, text @ ..]) = (&column.kind, raw) {
+        return truncate(&String::from_utf8_lossy(text)).into();
+    }
     let decoded = match Value::decode(&column.kind, raw) {
         Ok(decoded) => decoded,
         Err(_) => return hex(raw).into(),

@@ -1,59 +1,83 @@
-//! Decides how to apply a change of a table's definition to the target (docs/algorithms/ddl.md#alter).
+//! Decides how to apply a change of a table's definition to the target, and applies it (docs/algorithms/ddl.md#alter).
 //!
-//! In order of preference: run the source's own statement; run an `ALTER TABLE` that is generated from two definitions; or copy
-//! the table again. Planning changes only shadow tables.
+//! If the change is known to give the same rows, the target runs an `ALTER TABLE` that is printed from the model. Otherwise the table
+//! is copied again. Planning changes nothing.
 
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable;
+use tracing::{info, warn};
+
 use crate::core::ddl::online_change;
-use crate::core::ddl::rewrite::{self, ColumnChanges};
+use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
-use crate::core::redactable::Redactable;
+use crate::core::redactable::{Redactable, redactable};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::column::ColumnDefault;
+use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
+use crate::core::schema::safety::{Circumstances, row_risk};
+use crate::core::schema::session::sql_mode;
+use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
-use crate::core::table::definition::without_counter;
-use crate::core::table::difference::{self, ColumnOutcome};
-use crate::core::table::mapping::{TableMap, is_same};
-use crate::core::table::schema::TableSchema;
+use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
+use crate::core::table::mapping::TableMap;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
-use crate::core::table::{compatibility, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
+use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::mapped;
-use crate::mysql::sink::ddl::shadow::Shadows;
+use crate::mysql::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::mysql::sink::tables::ddl_session;
-use mysql_async::prelude::Queryable;
-use tracing::{info, warn};
 
-/// `sql_mode` bits that change how SQL text is parsed: REAL_AS_FLOAT, PIPES_AS_CONCAT, ANSI_QUOTES, IGNORE_SPACE,
-/// NO_BACKSLASH_ESCAPES, HIGH_NOT_PRECEDENCE. Table definitions are printed with these modes off.
-const READING_BITS: u64 = 1 | 1 << 1 | 1 << 2 | 1 << 3 | 1 << 20 | 1 << 29;
-/// STRICT_ALL_TABLES, NO_AUTO_VALUE_ON_ZERO and ALLOW_INVALID_DATES: no value is changed silently, and zero dates are accepted.
-const LOSSLESS_MODE: u64 = 1 << 22 | 1 << 19 | 1 << 25;
+/// No value is changed silently, and zero dates are accepted.
+const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+
+/// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
+/// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
+const CANNOT_ALTER: [u16; 18] = [
+    1025, 1054, 1072, 1510, 1511, 1520, 1553, 1828, 1832, 1845, 1846, 1901, 3106, 3107, 3108, 3837, 3855, 3959,
+];
+
 /// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
 const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Alteration {
-    /// The source table's definition after the change; `None` if it is read from the target once the statement has run.
-    pub table: Option<TableSchema>,
+    /// The source table's definition after the change.
+    pub table: TableSchema,
     /// `None` if the target's table stays as it is.
-    pub statement: Option<TargetStatement>,
+    pub change: Option<TargetChange>,
     /// Set if the table is copied again afterwards.
     pub copy: Option<ExistingRowsAction>,
+    /// The error with which the job stops unless an operator has approved this plan.
+    pub objection: Option<Error>,
 }
 
 /// What is known about earlier attempts at the same statement.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EarlierAttempts {
+pub(super) struct EarlierAttempts<'a> {
+    pub attempt: &'a Attempt,
     /// Whether the statement also renames the table and that rename has already been done.
     pub is_renamed: bool,
     /// An operator has resumed the job, which had paused at this statement.
     pub is_approved: bool,
+}
+
+/// A change of a target table. All its definitions are translated for the target.
+#[derive(Debug)]
+pub(super) struct TargetChange {
+    name: TableName,
+    before: TableDefinition,
+    after: TableDefinition,
+    intent: ChangeIntent,
+    /// The definition that the table really has.
+    current: TableDefinition,
+    session: DdlSession,
 }
 
 /// Plans `DdlStep::Execute` or `DdlStep::Swap`.
@@ -61,97 +85,142 @@ pub(super) async fn plan(
     session: &mut Session,
     at: &DdlContext,
     step: &DdlStep,
-    earlier: EarlierAttempts,
+    earlier: EarlierAttempts<'_>,
 ) -> Result<Alteration, Error> {
     let before = at.known(step.tables()[0])?;
+    let intent = &at.ddl.intent;
+    let mut after = at.resolved_table(&before.name, &mapped::left_out(before, intent))?;
+    let unchanged = |table| Alteration {
+        table,
+        change: None,
+        copy: None,
+        objection: None,
+    };
+    if at.mode == DdlMode::Returning || intent.removes_rows() && before.is_archive() {
+        return Ok(unchanged(after));
+    }
     let others = match before.map {
         Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before).await?,
         _ => Vec::new(),
     };
     let has_all_rows =
         at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && others.is_empty();
-    let is_derived = matches!(step, DdlStep::Execute { rows, .. } if !rows.needs_copy(before, has_all_rows));
-    let removes_rows =
-        rewrite::column_changes(&at.ddl.statement, at.ddl.session.parse_mode()).is_some_and(|changes| changes.removes_rows);
-    if removes_rows && at.mode == DdlMode::Apply && !before.is_archive() {
+    let mut doubt = doubt(at, step, before, &after, has_all_rows);
+    if at.mode == DdlMode::Skip {
+        let table = mapped::skipped(at, before, &after)?;
+        // The values of a new column do not matter, because it is not replicated.
+        return if self::doubt(at, step, before, &table, has_all_rows).is_some() {
+            Err(at.not_skippable())
+        } else {
+            Ok(unchanged(table))
+        };
+    }
+    if intent.removes_rows() {
         at.require_sole_writer(session, before).await?;
     }
-    let keeps_partitions = removes_rows && before.is_archive();
-    if is_derived
-        && !keeps_partitions
-        && others.is_empty()
-        && !earlier.is_renamed
-        && is_mirror(session, at, before).await?
-        && let Some(statement) = at.source_statement(&at.chosen(&before.name)?)
-    {
-        return Ok(Alteration {
-            table: None,
-            statement: Some(statement),
-            copy: None,
-        });
+    if doubt.is_none() && matches!(step, DdlStep::Swap { .. }) {
+        doubt = row_count_doubt(session, at, before, has_all_rows).await?;
     }
-    let mut change = SourceChange::new(session, at, step, before, is_derived).await?;
-    if matches!(step, DdlStep::Swap { .. }) && change.doubt.is_none() && at.mode == DdlMode::Apply {
-        change.doubt = row_count_mismatch(session, at, before, has_all_rows).await?;
+    let doubt = doubt.or_else(|| {
+        before
+            .state
+            .is_staged
+            .then(|| "the staging table still has the old definition".into())
+    });
+    if earlier.is_renamed && doubt.is_none() {
+        return Ok(unchanged(after));
     }
-    let unchanged = |table| Alteration {
-        table: Some(table),
-        statement: None,
-        copy: None,
+    let planned = TargetChange::new(session, at, step, (before, &mut after), &others, earlier.is_approved).await?;
+    let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
+    let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
+    let own_data = planned.own_data(before);
+    let mut plan = Alteration {
+        change: Some(planned).filter(|_| !is_done),
+        ..unchanged(after)
     };
-    match at.mode {
-        _ if keeps_partitions => return Ok(unchanged(change.after)),
-        DdlMode::Returning => return Ok(unchanged(change.after)),
-        DdlMode::Skip if change.doubt.is_some() => return Err(at.not_skippable()),
-        DdlMode::Skip => return Ok(unchanged(mapped::skipped(at, before, change.after, &change.columns)?)),
-        DdlMode::Apply => {}
+    let Some(reason) = doubt else { return Ok(plan) };
+    if !before.state.is_staged && !can_copy(session, at, before).await? {
+        let found = format!("{reason}. The table cannot be copied again, because it also has rows from other writers");
+        let fix =
+            "to alter the target's table although its rows may then differ, run `peer restart JOB`, and then `peer verify JOB`";
+        plan.objection = Some(objection(at, &found, fix));
+        return Ok(plan);
     }
-    let mut copy = None;
-    if let Some(reason) = change.doubt.as_deref().or(before
-        .state
-        .is_staged
-        .then_some("the staging table still has the old definition"))
-    {
-        at.require_sole_writer(session, before).await?;
-        info!(table = %before.name, reason = %Redactable::sensitive(reason), "the table will be copied again");
-        if !before.is_archive() || before.state.is_staged {
-            return Ok(Alteration {
-                copy: Some(ExistingRowsAction::Dropped),
-                ..unchanged(change.after)
-            });
-        }
-        change.require_mergeable(at, step, before)?;
-        copy = Some(ExistingRowsAction::Merged);
+    info!(table = %before.name, reason = %Redactable::sensitive(&reason), "the table will be copied again");
+    if before.is_archive() && !before.state.is_staged {
+        require_mergeable(at, step, before, &plan.table)?;
+        plan.copy = Some(ExistingRowsAction::Merged);
+        return Ok(plan);
     }
-    let statement = match change.statement(session, at, step, before, &others, earlier).await {
-        Err(error) if may_copy_instead(session, at, step, &error).await? => {
-            return Ok(Alteration {
-                copy: Some(ExistingRowsAction::Dropped),
-                ..unchanged(change.after)
-            });
-        }
-        statement => statement?,
-    };
-    Ok(Alteration {
-        table: Some(change.after),
-        statement,
-        copy,
-    })
+    let fix = "save what only the target has, and run `peer restart JOB` to copy the table again";
+    plan.objection = own_data.map(|data| objection(at, &format!("{reason}. A new copy would discard {data}"), fix));
+    plan.change = None;
+    plan.copy = Some(ExistingRowsAction::Dropped);
+    Ok(plan)
 }
 
-/// Compares the row count of the ghost table with that of the target table. If they differ, returns the reason for copying the
-/// table again. The comparison is skipped unless the target is known to hold exactly the source's rows.
-async fn row_count_mismatch(
+fn objection(at: &DdlContext, found: &str, fix: &str) -> Error {
+    Error::NotReplicable {
+        gtid: at.ddl.gtid.to_string(),
+        found: redactable!("`{}`, after which {}", at.ddl.excerpt(), Redactable::sensitive(found)),
+        expected: "a change that is known to give the same rows on both servers".into(),
+        fix: fix.into(),
+    }
+}
+
+/// Whether a new copy of the table would restore all of its rows, because no one else writes to it.
+async fn can_copy(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<bool, Error> {
+    match at.require_sole_writer(session, table).await {
+        Err(Error::NotReplicable { .. }) => Ok(false),
+        outcome => outcome.map(|()| !at.has_loop_guard),
+    }
+}
+
+/// Returns why altering the target's table is not known to give the source's rows; `None` if it is.
+fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema, has_all_rows: bool) -> Option<String> {
+    let is_by_tool = matches!(step, DdlStep::Swap { .. });
+    if let DdlStep::Swap { ghost, .. } = step {
+        let ghost = at.outcome.catalog().ghost(ghost);
+        let reason = ghost.map_or(Some("the ghost table is unknown".into()), |ghost| {
+            online_change::mismatch_reason(ghost, before, after)
+        });
+        if reason.is_some() {
+            return reason;
+        }
+    }
+    let circumstances = Circumstances {
+        session: &at.ddl.session,
+        target: at.server,
+        is_by_tool,
+        has_all_rows,
+        plain_columns: &after.plain_columns(),
+        omitted_columns: &after.omitted_columns(),
+    };
+    let change = TableChange {
+        before: &before.definition,
+        after: &after.definition,
+        intent: &at.ddl.intent,
+    };
+    row_risk(change, circumstances)
+}
+
+/// A tool can omit rows for reasons that the log does not show, so the row count of its table must equal that of the target table.
+/// Returns the reason for copying the table again if the counts differ or cannot be compared.
+async fn row_count_doubt(
     session: &mut Session,
     at: &DdlContext,
     table: &TableSchema,
     has_all_rows: bool,
 ) -> Result<Option<String>, Error> {
-    let is_comparable = has_all_rows && !at.has_loop_guard && table.cascades.iter().all(|cascade| !cascade.is_unlogged);
-    let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
+    // A new copy of these tables would discard data that the source does not have.
+    if table.map.as_ref().is_some_and(|map| !map.skip.is_empty()) || !can_copy(session, at, table).await? {
         warn!(table = %table.name, "the rows of an online schema change cannot be counted; `peer verify` shows whether the tool \
                                     omitted any rows");
         return Ok(None);
+    }
+    let is_comparable = has_all_rows && table.cascades.iter().all(|cascade| !cascade.is_unlogged);
+    let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
+        return Ok(Some("the rows of the new table cannot be counted".into()));
     };
     let sql = format!("SELECT COUNT(*) FROM {}", quote::table(table.target_name()));
     let counting = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a count of rows", async |conn| {
@@ -161,30 +230,13 @@ async fn row_count_mismatch(
     Ok((found != expected).then(|| format!("the new table has {expected} rows, and the old table has {found}")))
 }
 
-/// Whether the table may be copied again as a fallback. A migration by an online schema change tool is normally applied as an
-/// `ALTER TABLE`, but that statement may be impossible to generate, or the target may refuse it.
-pub(super) async fn may_copy_instead(
-    session: &mut Session,
-    at: &DdlContext,
-    step: &DdlStep,
-    error: &Error,
-) -> Result<bool, Error> {
-    let DdlStep::Swap { table, .. } = step else { return Ok(false) };
-    if error.disposition() != Disposition::Fatal || error.is_missing_privilege() {
-        return Ok(false);
-    }
-    ddl_session::prepare(session).await?;
-    let before = at.known(table)?;
-    let may_copy = !before.is_archive() && at.require_sole_writer(session, before).await.is_ok();
-    if may_copy {
-        info!(%table, %error, "the table cannot be altered in place, and will be copied again");
-    }
-    Ok(may_copy)
-}
-
 /// Returns the other shards of a merged table. First takes a user lock, so that only one job at a time alters that table. The
 /// lock is held until the session ends, which is after the commit.
-async fn other_shards(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<Vec<(String, TableSchema)>, Error> {
+async fn other_shards(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+) -> Result<Vec<(String, TableDefinition)>, Error> {
     let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
     let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
     let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
@@ -203,207 +255,248 @@ async fn other_shards(session: &mut Session, at: &DdlContext, table: &TableSchem
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
     Ok(others
         .into_iter()
-        .map(|other| (other.who, other.table.live_target_definition().into_owned()))
+        .map(|other| (other.who, at.target_definition(&other.table)))
         .collect())
 }
 
-/// Whether running the source's statement on the target's table will produce exactly the source's definition.
-async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<bool, Error> {
-    // A table with a row filter does not qualify, because the filter must be checked against the new columns before anything is
-    // changed.
-    let has_filter = table.map.as_ref().is_some_and(|map| map.filter.is_some());
-    if at.mode != DdlMode::Apply
-        || at.has_loop_guard
-        || has_filter
-        || table.state.is_staged
-        || !DdlContext::has_source_layout(table)
-    {
-        return Ok(false);
+/// Fails unless a new copy can be merged into a table that keeps deleted rows. The keys must still identify the same rows, and no
+/// retained value may be dropped.
+fn require_mergeable(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema) -> Result<(), Error> {
+    let counter = |table: &TableSchema| {
+        table
+            .definition
+            .columns
+            .iter()
+            .find(|column| column.is_auto_increment)
+            .map(|column| column.name.clone())
+    };
+    let is_numbered = counter(after).is_some() && counter(after) != counter(before);
+    if is_numbered || key_differs(before, after) {
+        return Err(at.archive_risk_error(before, "the keys of the rows change"));
     }
-    let on_target = table.on_target();
-    let found = inspect::known_columns(session, std::slice::from_ref(&on_target.name))
-        .await?
-        .remove(&on_target.name);
-    Ok(!found.is_some_and(|found| compatibility::is_wider(&on_target.columns, &found)))
+    let reused = after
+        .columns
+        .iter()
+        .find(|column| has_name(&at.ddl.intent.dropped_columns, &column.name));
+    match reused.filter(|_| matches!(step, DdlStep::Swap { .. })) {
+        Some(column) => Err(at.archive_risk_error(
+            before,
+            &format!("the binary log does not show where the values of `{}` come from", column.name),
+        )),
+        None => Ok(()),
+    }
 }
 
-/// What a statement does to the source's table.
-struct SourceChange {
-    after: TableSchema,
-    columns: ColumnChanges,
-    /// The reason, if any, why altering the target's table might produce different rows than on the source.
-    doubt: Option<String>,
+/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter is not part of it.
+pub(super) fn definition_hash(definition: &TableDefinition) -> String {
+    let text = String::from(TableDefinition {
+        counter: None,
+        ..definition.clone()
+    });
+    hex256(text.as_bytes())[..60].to_owned()
 }
 
-impl SourceChange {
+/// Fails if the target table differs from `expected` in a way that changes which rows it stores. Other differences are logged.
+pub(super) fn require_expected(
+    at: &DdlContext,
+    name: &TableName,
+    expected: &TableDefinition,
+    differences: &[DefinitionDifference],
+) -> Result<(), Error> {
+    for difference in differences
+        .iter()
+        .filter(|difference| difference.kind != Discrepancy::Undecided)
+    {
+        if matches!(
+            difference.part,
+            TablePart::Column | TablePart::UniqueKey | TablePart::ForeignKey
+        ) {
+            return Err(at.unexpected_definition(name, differences, expected));
+        }
+        warn!(table = %name, difference = %Redactable::sensitive(&difference.text), "the target's definition is not the expected one");
+    }
+    Ok(())
+}
+
+impl TargetChange {
+    /// For a merged table, also updates the retired columns in `after`.
     async fn new(
         session: &mut Session,
         at: &DdlContext,
         step: &DdlStep,
-        before: &TableSchema,
-        is_derived: bool,
+        (before, after): (&TableSchema, &mut TableSchema),
+        others: &[(String, TableDefinition)],
+        is_accepted: bool,
     ) -> Result<Self, Error> {
-        let (after, columns, doubt) = if let DdlStep::Swap { ghost, .. } = step {
-            let ghost = at
-                .outcome
-                .catalog()
-                .ghost(ghost)
-                .ok_or_else(|| at.refused("the ghost table is unknown", "a ghost table that the job has tracked"))?;
-            let after = reshape::renamed(&ghost.definition, &before.name);
-            let doubt = online_change::mismatch_reason(ghost, &before.with_plain_columns(), &after);
-            (
-                after,
-                ColumnChanges {
-                    dropped: ghost.touched_columns.clone(),
-                    ..ColumnChanges::default()
-                },
-                doubt,
-            )
-        } else {
-            let columns = rewrite::column_changes(&at.ddl.statement, at.ddl.session.parse_mode());
-            let columns = columns.ok_or_else(|| {
-                at.refused(
-                    "a column name in the statement cannot be \
-                    parsed",
-                    "names that this peer can parse",
-                )
-            })?;
-            let mut shadows = Shadows::acquire(session, &at.meta).await?;
-            let after = shadows.after(before, &at.ddl).await?;
-            shadows.release().await?;
-            (
-                after,
-                columns,
-                (!is_derived).then(|| "the new values cannot be derived from the existing rows alone".to_owned()),
-            )
-        };
-        let after = at.completed(after, &mapped::left_out(before, &columns))?;
-        Ok(Self { after, columns, doubt })
-    }
-
-    /// Fails unless a new copy can be merged into a table that keeps deleted rows. The keys must still identify the same rows,
-    /// and no retained value may be dropped.
-    fn require_mergeable(&self, at: &DdlContext, step: &DdlStep, before: &TableSchema) -> Result<(), Error> {
-        let is_numbered = matches!(
-            step,
-            DdlStep::Execute {
-                rows: RowEffect::Numbered | RowEffect::Renumbered,
-                ..
-            }
-        );
-        if is_numbered || before.key.is_none() || before.key_names() != self.after.key_names() {
-            return Err(at.archive_risk_error(before, "the keys of the rows change"));
-        }
-        let is_reused = |name: &&String| self.after.columns.iter().any(|column| is_same(&column.name, name));
-        match self
-            .columns
-            .dropped
-            .iter()
-            .find(is_reused)
-            .filter(|_| matches!(step, DdlStep::Swap { .. }))
-        {
-            Some(name) => Err(at.archive_risk_error(
-                before,
-                &format!("the binary log does not show where the values of `{name}` come from"),
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns what to run on the target; `None` if its table needs no change.
-    async fn statement(
-        &mut self,
-        session: &mut Session,
-        at: &DdlContext,
-        step: &DdlStep,
-        before: &TableSchema,
-        others: &[(String, TableSchema)],
-        earlier: EarlierAttempts,
-    ) -> Result<Option<TargetStatement>, Error> {
-        if earlier.is_renamed {
-            return Ok(None);
-        }
-        let is_swap = matches!(step, DdlStep::Swap { .. });
-        let has_source_layout =
-            others.is_empty() && DdlContext::has_source_layout(before) && DdlContext::has_source_layout(&self.after);
-        if !is_swap && (has_source_layout || self.columns.is_partition_work) {
-            let statement = at.source_statement(&at.chosen(&before.name)?);
-            return statement.map(Some).ok_or_else(|| {
-                at.refused(
-                    "the statement cannot be rewritten for the target",
-                    "an ASCII name on the target",
-                )
-            });
-        }
-        self.after.state.is_replayed = false;
+        let name = before.target_name().clone();
         let source = &at.ddl.session;
-        let run_as = DdlSession {
-            default_schema: String::new(),
-            sql_mode: if is_swap || !others.is_empty() {
-                LOSSLESS_MODE
-            } else {
-                source.sql_mode & !READING_BITS
+        let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server);
+        // A definition that an earlier version stored does not say which family it comes from.
+        let mut old = before.clone();
+        old.definition_mut().family = after.definition.family;
+        let mut change = Self {
+            current: inspect::definition(session, &name).await?.unwrap_or_default(),
+            name,
+            before: at.target_definition(&old),
+            after: at.target_definition(after),
+            intent: mapped::target_intent(at, before, after)?,
+            session: DdlSession {
+                sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
+                ..source.clone()
             },
-            collations: None,
-            explicit_timestamps: None,
-            ..source.clone()
         };
-        let mut old = without_counter_of(before.on_target().into_owned());
-        let mut new = without_counter_of(self.after.on_target().into_owned());
-        let mut columns = mapped::column_outcomes(at, before, &self.after, &self.columns)?;
         if !others.is_empty() {
-            let target = without_counter_of(inspect::tables(session, std::slice::from_ref(&old.name)).await?.remove(0));
-            ddl_session::prepare(session).await?;
-            let change = ShardChange {
-                target: &target,
-                before: &old,
-                after: &new,
-                columns: &columns,
+            let shard = ShardChange {
+                target: &change.current,
+                change: change.model(),
                 others,
-                is_accepted: earlier.is_approved,
+                retired_columns: &before.state.retired_columns,
+                is_accepted,
             };
-            let merged = shards::merge(&change).map_err(|contradiction| Error::ShardsDisagree {
+            let merged = shards::merge(&shard).map_err(|contradiction| Error::ShardsDisagree {
                 gtid: at.ddl.gtid.to_string(),
                 statement: at.ddl.excerpt(),
                 reason: format!("table {} {}", before.name, contradiction.reason).into(),
             })?;
-            self.after.state.retired_columns = merged.retired_columns;
-            (old, new.create_sql, columns) = (target, merged.create_sql, merged.columns);
+            after.state.retired_columns = merged.retired_columns;
+            change.before = change.current.clone();
+            change.after = merged.definition;
+            change.intent = merged.intent;
         }
-        generated_alter(session, at, (&old, &new), &columns, run_as).await
+        Ok(change)
     }
-}
 
-fn without_counter_of(table: TableSchema) -> TableSchema {
-    TableSchema {
-        create_sql: without_counter(&table.create_sql),
-        ..table
+    fn model(&self) -> TableChange<'_> {
+        TableChange {
+            before: &self.before,
+            after: &self.after,
+            intent: &self.intent,
+        }
     }
-}
 
-/// Returns the `ALTER TABLE` that converts the target table from one definition to another. The statement is first tested on a
-/// shadow table.
-async fn generated_alter(
-    session: &mut Session,
-    at: &DdlContext,
-    (old, new): (&TableSchema, &TableSchema),
-    columns: &[ColumnOutcome],
-    run_as: DdlSession,
-) -> Result<Option<TargetStatement>, Error> {
-    const EXPECTED: &str = "a change that can be rewritten for the target table";
-    let clauses =
-        difference::clauses(&old.create_sql, &new.create_sql, columns).map_err(|reason| at.refused(&reason, EXPECTED))?;
-    let Some(clauses) = clauses else { return Ok(None) };
-    let text = format!("ALTER TABLE {} {clauses}", quote::table(&old.name));
-    let mut shadows = Shadows::acquire(session, &at.meta).await?;
-    let is_right = shadows.produces(old, &text, new, &run_as).await;
-    shadows.abort(&old.name).await?;
-    if !is_right? {
-        return Err(at.refused(&format!("`{text}` produces a different definition"), EXPECTED));
+    /// Returns the journal entry to write before the statement runs.
+    pub(super) fn attempt(&self) -> Attempt {
+        Attempt::Begun {
+            before: definition_hash(&self.current),
+        }
     }
-    Ok(Some(TargetStatement {
-        text: at.with_staged_parents(text),
-        session: run_as,
-        parents: Vec::new(),
-    }))
+
+    /// Whether an earlier owner or an operator has already made the change (docs/algorithms/ddl.md#takeover).
+    ///
+    /// # Errors
+    /// An earlier owner began the change, and the table has neither the old nor the new definition.
+    fn is_done(&self, at: &DdlContext, attempt: &Attempt) -> Result<bool, Error> {
+        if *attempt == Attempt::None {
+            return Ok(false);
+        }
+        let unmet = self.model().unmet(&self.current);
+        let has_effect = if self.model().is_detectable() {
+            Some(unmet.is_empty()).filter(|_| !is_unchanged(&self.before, &self.current))
+        } else {
+            // Only names or options change, unless the statement discards values, which is safe to repeat.
+            Some(attempt.is_begun()).filter(|_| self.intent.dropped_columns.is_empty() && !self.intent.removes_rows())
+        };
+        match verdict(attempt, &definition_hash(&self.current), has_effect) {
+            TakeoverDecision::Unclear => {
+                Err(at.unexpected_definition(&self.name, &differences(&self.after, &self.current), &self.after))
+            }
+            decision => Ok(decision == TakeoverDecision::Done),
+        }
+    }
+
+    /// Returns a reason for copying the table again that lies in the target's table; `None` if there is none.
+    fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
+        let mut added = self
+            .after
+            .columns
+            .iter()
+            .filter(|column| is_made_by_hand && self.model().origin(&column.name).is_none());
+        let volatile = added.find(|column| {
+            column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
+        });
+        let is_partitioned_otherwise =
+            !self.before.has_partitions_of(&self.current) && !self.after.has_partitions_of(&self.current);
+        match volatile {
+            Some(column) => Some(format!(
+                "column `{}` was added by hand, and may have other values than on the source",
+                column.name
+            )),
+            None if self.intent.removes_rows() && is_partitioned_otherwise => {
+                Some("the target's table has other partitions".into())
+            }
+            None => None,
+        }
+    }
+
+    /// Describes the data that the target's table has and its source does not; `None` if there is none.
+    fn own_data(&self, table: &TableSchema) -> Option<String> {
+        let is_own = |name: &str| self.before.column(name).is_none() && self.after.column(name).is_none();
+        let column = self
+            .current
+            .columns
+            .iter()
+            .find(|column| is_own(&column.name) && !table.state.is_staged);
+        let skips = table.map.as_ref().is_some_and(|map| !map.skip.is_empty());
+        column
+            .map(|column| format!("column `{}`, which only the target has", column.name))
+            .or(skips.then(|| "the effect of `filter.skip`".into()))
+    }
+
+    /// Runs the statement, if there is anything to do.
+    pub(super) async fn execute(&mut self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
+        match self.run_statement(session, at).await {
+            Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
+                self.before.prefix_checks(&self.name.table);
+                self.after.prefix_checks(&self.name.table);
+                self.run_statement(session, at).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn run_statement(&self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
+        let [before, after, current] = [&self.before, &self.after, &self.current].map(|table| table.in_zone_of(&self.session));
+        let change = TableChange {
+            before: &before,
+            after: &after,
+            intent: &self.intent,
+        };
+        let Some(sql) = change.statement(&self.name, &current, at.server) else {
+            return Ok(());
+        };
+        let is_new = |table: &&TableName| !self.before.references().any(|old| old == *table);
+        let tables: Vec<&TableName> = self.after.references().filter(is_new).chain([&self.name]).collect();
+        ddl_session::run_as(session, &sql, &tables, &self.session).await
+    }
+
+    /// Compares the table's real definition with the expected one.
+    pub(super) async fn check(&self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
+        let found = inspect::definition(session, &self.name).await?.unwrap_or_default();
+        require_expected(at, &self.name, &self.after, &self.model().unmet(&found))
+    }
+
+    /// Whether the table may be copied again after the target refused the statement with `error`. The copy must lose nothing that
+    /// only the target has.
+    pub(super) async fn may_copy_instead(
+        &self,
+        session: &mut Session,
+        at: &DdlContext,
+        step: &DdlStep,
+        error: &Error,
+    ) -> Result<bool, Error> {
+        let is_curable = match step {
+            DdlStep::Swap { .. } => error.disposition() == Disposition::Fatal && !error.is_missing_privilege(),
+            _ => {
+                error.server_code().is_some_and(|code| CANNOT_ALTER.contains(&code)) && is_unchanged(&self.before, &self.current)
+            }
+        };
+        let before = at.known(step.tables()[0])?;
+        // After a crash, a finished rename would hide that the table was not altered.
+        let renames = at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
+        let may_copy = is_curable && !renames && self.own_data(before).is_none() && can_copy(session, at, before).await?;
+        if may_copy {
+            info!(table = %before.name, %error, "the table cannot be altered in place, and will be copied again");
+        }
+        Ok(may_copy)
+    }
 }

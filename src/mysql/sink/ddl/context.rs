@@ -1,25 +1,30 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
 use crate::core::ddl::outcome::DdlOutcome;
-use crate::core::ddl::rewrite::{self, Engine, NameRole};
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::compare::DefinitionDifference;
+use crate::core::schema::safety::unportable_columns;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::translate::for_target;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::SelectedTable;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
-use crate::core::stream::schema_change::{Ddl, DdlSession};
-use crate::core::table::foreign_index::implicit_indexes;
+use crate::core::sql::name::has_name;
+use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::{foreign_key, reshape};
 use crate::mysql::error::Error;
-use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::create;
 use crate::mysql::sink::tables::shared::{self, SharedTableWriter};
+use itertools::Itertools;
+
+/// Maximum characters of a definition shown in an error.
+const SHOWN_MAX: usize = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DdlMode {
@@ -36,11 +41,9 @@ pub(super) struct DdlContext {
     pub job: JobId,
     pub protected: ProtectedSchemas,
     pub wanted: TableSelector,
-    /// The schema change, with its statement rewritten to be self-contained (`core::ddl::rewrite`).
     pub ddl: Ddl,
     pub mode: DdlMode,
-    /// The storage engine that the created or altered table has on the source after the statement.
-    pub engine: Engine,
+    pub server: ServerVersion,
     /// Whether applications also write to the target. If so, the target's tables may have changes that the source has not
     /// received yet.
     pub has_loop_guard: bool,
@@ -48,22 +51,9 @@ pub(super) struct DdlContext {
     pub outcome: DdlOutcome,
 }
 
-/// A statement for the target, with the session to run it in.
-#[derive(Debug)]
-pub(super) struct TargetStatement {
-    pub text: Vec<u8>,
-    pub session: DdlSession,
-    /// The parent tables that the statement references, as pairs of source name and target name.
-    pub parents: Vec<(TableName, TableName)>,
-}
-
 impl DdlContext {
     pub(super) fn known(&self, name: &TableName) -> Result<&TableSchema, Error> {
         self.outcome.table(name).ok_or_else(|| self.unknown(name))
-    }
-
-    pub(super) fn chosen(&self, name: &TableName) -> Result<SelectedTable, Error> {
-        self.wanted.choice(name).ok_or_else(|| self.unknown(name))
     }
 
     /// Returns the other source tables that are replicated into the same target table.
@@ -90,108 +80,85 @@ impl DdlContext {
         other.map_or(Ok(()), |other| Err(shared::shared_table_error(&self.ddl, table, &other)))
     }
 
-    /// Whether the source's statements can run on the target table. They can if the table name, the columns and the foreign keys
-    /// are the same on both sides.
-    pub(super) fn has_source_layout(table: &TableSchema) -> bool {
-        table.map.as_ref().is_none_or(|map| {
-            map.to.table == table.name.table && map.columns.is_empty() && foreign_key::parents(table).len() == map.parents.len()
-        })
+    /// Returns the name that a foreign key must use for this target table. If the table has a staging table, that is the one to
+    /// refer to, because the live table may still have an older definition.
+    pub(super) fn referenced_name(&self, parent: &TableName) -> TableName {
+        let is_staged = self
+            .outcome
+            .tables()
+            .any(|table| table.state.is_staged && table.target_name() == parent);
+        if is_staged { staging_name(parent) } else { parent.clone() }
     }
 
-    /// Returns the source's statement with the target's names; `None` if it adds a foreign key that the target cannot have.
-    pub(super) fn source_statement(&self, chosen: &SelectedTable) -> Option<TargetStatement> {
-        let mut parents = Vec::new();
-        let mut is_changed = chosen.to != chosen.name;
-        let text = rewrite::relocated(&self.ddl.statement, &self.ddl.session, &mut |name, role| {
-            let known = self.outcome.table(&name);
-            let new = match role {
-                NameRole::Subject => Some(chosen.to.clone()),
-                NameRole::Other => known.map(|table| table.target_name().clone()),
-                NameRole::Parent => {
-                    let parent = self.wanted.parent_on_target(chosen, &name);
-                    let parent = parent.map(|parent| {
-                        if known.is_some_and(|table| table.state.is_staged) {
-                            staging_name(&parent)
-                        } else {
-                            parent
-                        }
-                    });
-                    parents.extend(parent.clone().map(|parent| (name.clone(), parent)));
-                    parent
-                }
-            };
-            is_changed |= new.as_ref() != Some(&name);
-            new
-        });
-        let text = if is_changed { text? } else { self.ddl.statement.clone() };
-        Some(TargetStatement {
-            text,
-            session: self.ddl.session.clone(),
-            parents,
-        })
+    /// Returns the definition that the table must have on the target.
+    pub(super) fn target_definition(&self, table: &TableSchema) -> TableDefinition {
+        let mut definition = create::translated(&table.live_target_definition(), self.server);
+        definition.map_parents(|parent| Some(self.referenced_name(parent)));
+        definition
     }
 
-    /// Rewrites the foreign keys that a generated statement adds, so that they reference the parents' staging tables. The live
-    /// parent tables may still have older definitions.
-    pub(super) fn with_staged_parents(&self, sql: String) -> Vec<u8> {
-        let is_staged = |name: &TableName| {
-            self.outcome
-                .tables()
-                .any(|table| table.state.is_staged && table.target_name() == name)
-        };
-        let text = rewrite::relocated(sql.as_bytes(), &DdlSession::default(), &mut |name, role| {
-            Some(if role == NameRole::Parent && is_staged(&name) {
-                staging_name(&name)
-            } else {
-                name
-            })
-        });
-        text.unwrap_or_else(|| sql.into_bytes())
-    }
-
-    /// Derives the source table's definition by reading the target table. Call this only right after the source's own statement
-    /// has created or altered the target table.
-    pub(super) async fn read_back(
-        &self,
-        session: &mut Session,
-        chosen: &SelectedTable,
-        statement: &TargetStatement,
-    ) -> Result<TableSchema, Error> {
-        let found = inspect::tables(session, std::slice::from_ref(&chosen.to))
-            .await?
-            .pop()
-            .expect("one name, one table");
-        ddl_session::prepare(session).await?;
-        let mut parents = statement.parents.clone();
-        parents.extend(
-            self.outcome
-                .table(&chosen.name)
-                .and_then(|before| before.map.as_ref())
-                .into_iter()
-                .flat_map(|map| map.parents.clone()),
-        );
-        let staged = self.outcome.tables().filter(|table| table.state.is_staged);
-        parents.extend(staged.map(|table| (table.name.clone(), staging_name(table.target_name()))));
-        let on_source = |parent: &TableName| match parents.iter().find(|(_, target)| target == parent) {
-            Some((source, _)) => source.clone(),
-            None if parent.schema == chosen.to.schema => TableName::new(&chosen.name.schema, &parent.table),
-            None => parent.clone(),
-        };
-        self.completed(reshape::moved(&found, &chosen.name, on_source), &[])
-    }
-
-    /// Completes a definition read from the target with information from the source and the job. Columns in `left_out` are
-    /// not replicated.
-    pub(super) fn completed(&self, mut table: TableSchema, left_out: &[String]) -> Result<TableSchema, Error> {
-        let before = self.outcome.table(&table.name);
+    /// Returns the source table that the statement creates or alters, with the job's mapping and what is known about its target table.
+    /// Columns in `left_out` are not replicated.
+    pub(super) fn resolved_table(&self, name: &TableName, left_out: &[String]) -> Result<TableSchema, Error> {
+        let mut table = self
+            .ddl
+            .resolved_table()
+            .filter(|table| table.name == *name)
+            .ok_or_else(|| self.unknown(name))?
+            .clone();
+        let before = self.outcome.table(name);
         table.state = before.map(|before| before.state.clone()).unwrap_or_default();
-        table.state.implicit_indexes = before.map(implicit_indexes).unwrap_or_default();
-        table.state.has_other_engine = self.engine != Engine::InnoDb;
+        table.choose_plain_columns(self.server);
+        if let Some(before) = before {
+            // If the operator has given the target an expression for such a column, the column stays generated.
+            let mut computed = unportable_columns(&before.definition, self.server);
+            computed.retain(|old| !before.is_plain(old) && !has_name(&self.ddl.intent.dropped_columns, old));
+            let is_computed = |name: &String| computed.iter().any(|old| self.ddl.intent.new_column_name(old) == name);
+            table.state.plain_columns.retain(|name| !is_computed(name));
+        }
         table.schema_collation = self.ddl.schema_collation.clone().or_else(|| before?.schema_collation.clone());
         for cascade in &mut table.cascades {
             cascade.is_unlogged = self.ddl.has_unlogged_cascades;
         }
         with_map(table, &self.wanted, left_out).map_err(|faults| self.violates_rules(&faults))
+    }
+
+    /// Returns the features that the statement adds to a table and for which the target has no equivalent.
+    pub(super) fn missing_features(&self) -> Vec<String> {
+        let missing = |table: &TableSchema| {
+            let table = table.live_target_definition();
+            for_target(&table.definition, &table.name.table, self.server).missing
+        };
+        let looked_up = self.ddl.steps.iter().find_map(|step| match step {
+            DdlStep::Replace { by: Some(by), .. } => Some(by.table.clone()),
+            _ => None,
+        });
+        let after = looked_up.or_else(|| self.resolved_table(&self.ddl.resolved_table()?.name, &[]).ok());
+        let Some(after) = after.filter(|_| self.mode == DdlMode::Apply && !self.ddl.is_preparatory()) else {
+            return Vec::new();
+        };
+        let known = self.outcome.table(&after.name).map(missing).unwrap_or_default();
+        missing(&after)
+            .into_iter()
+            .filter(|feature| !known.contains(feature))
+            .collect()
+    }
+
+    /// Returns the error for a target table whose definition is not the one that the statement should have given it.
+    pub(super) fn unexpected_definition(
+        &self,
+        table: &TableName,
+        differences: &[DefinitionDifference],
+        expected: &TableDefinition,
+    ) -> Error {
+        let shown = |text: String| text.lines().map(str::trim).join(" ").chars().take(SHOWN_MAX).collect();
+        Error::DdlUnclear {
+            gtid: self.ddl.gtid.to_string(),
+            statement: self.ddl.excerpt(),
+            table: table.to_string(),
+            found: shown(differences.iter().map(|difference| &difference.text).join("; ")),
+            expected: shown(expected.show(table)),
+        }
     }
 
     pub(super) fn violates_rules(&self, faults: &[Fault]) -> Error {

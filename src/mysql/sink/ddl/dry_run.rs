@@ -1,14 +1,14 @@
 //! Creates empty trial copies of a job's tables on the target before the job exists, to find out early which ones the server
 //! refuses.
 //!
-//! Called by `mysql::sink::preflight`. The tables are created as in `create`, but under unique names in the scratch schema of
-//! `shadow`. Foreign keys refer to these scratch tables, or to an empty stand-in for a parent outside the job, so that no table
+//! Called by `mysql::sink::preflight`. The tables are created as in `create`, but under unique names in a scratch schema,
+//! `peer_meta_shadow`. Foreign keys refer to these scratch tables, or to an empty stand-in for a parent outside the job, so that no table
 //! in use is locked. Afterwards the tables are dropped, and so is the schema if it is empty. The table names contain the
 //! session's ID, so the next trial can identify and drop tables left behind by a crashed peer.
 //!
 //! The statements are kept out of the target's binlog if the account has `SESSION_VARIABLES_ADMIN`. Otherwise they are logged,
 //! and replicas create and drop the same empty tables. The creation of the schema is always logged, because the logged statements
-//! of `shadow` need the schema on replicas too.
+//! of another trial may need the schema on replicas too.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,15 +16,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::core::disposition::Disposition;
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::safety::unportable_columns;
 use crate::core::scope::protected_schemas::shadow_schema;
-use crate::core::table::definition::{self, without_counter};
+use crate::core::stable_hash::hex256;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::meta_schema::MARK;
+use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ddl::shadow::{lock_schema, release_schema};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::tables::{create, ddl_session};
@@ -123,8 +126,13 @@ impl<'a> Scratch<'a> {
             }
             match self.create(table, at, &places).await {
                 Ok(()) => answers.taken += alike,
-                Err(error) if error.server_code().is_none() || error.is_connection_gone() => return Err(error),
                 Err(error) if error.is_lock_conflict() => answers.untried += alike,
+                Err(error)
+                    if error.is_connection_gone()
+                        || error.server_code().is_none() && error.disposition() != Disposition::Fatal =>
+                {
+                    return Err(error);
+                }
                 Err(error) => {
                     let error = self.translated(error, &table.name);
                     answers.refused.push(RejectedTable {
@@ -139,17 +147,20 @@ impl<'a> Scratch<'a> {
     }
 
     async fn create(&mut self, table: &TableSchema, at: usize, places: &TableGroups<'_>) -> Result<(), Error> {
-        for (schema, parent) in definition::parents(&table.create_sql) {
-            let parent = TableName::new(schema.unwrap_or_else(|| table.name.schema.clone()), parent);
-            if places.find(&parent).is_none() {
-                self.create_stub_parent(&parent).await?;
-            }
+        create::require_features(table, self.session.flavor().server())?;
+        for parent in table
+            .definition
+            .parents()
+            .into_iter()
+            .filter(|parent| places.find(parent).is_none())
+        {
+            self.create_stub_parent(parent).await?;
         }
         let name = self.scratch_name("t", at, &table.name.table);
         let moved = self.moved(table, &name, |parent| match places.find(parent) {
             Some(at) => self.scratch_name("t", at, &parent.table),
             None => self.stub_name(parent),
-        })?;
+        });
         create::create_table(self.session, &moved, &self.tables).await?;
         self.made.push(name);
         self.tables.push(moved);
@@ -163,56 +174,31 @@ impl<'a> Scratch<'a> {
         if self.made.contains(&name) || !self.session.allowed_schemas().allows(&parent.schema) {
             return Ok(());
         }
-        let found = self
-            .session
-            .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(parent)))
-            .await;
-        let Ok(Some((_, definition))) = found else {
+        let Ok(Some(mut definition)) = inspect::definition(self.session, parent).await else {
             return Ok(());
         };
-        let definition = definition::without_foreign_keys(&definition);
-        let Some(sql) = self.relocated(&definition, &name, |_, table| table.to_owned()) else {
-            return Ok(());
-        };
-        let sql = sql.replacen(
-            "CREATE TABLE ",
-            &format!("CREATE TABLE {}.", quote::identifier(&self.schema)),
-            1,
-        );
+        definition.foreign_keys.clear();
+        definition.checks.clear();
+        let stub = TableSchema::defined(TableName::new(&self.schema, &name), definition);
         // A stand-in that cannot be created is treated as a missing table.
-        if self
-            .session
-            .execute_one(sql.as_bytes(), self.session.call_limit())
-            .await
-            .is_ok()
-        {
+        if create::create_table(self.session, &stub, &[]).await.is_ok() {
             self.made.push(name);
         }
         Ok(())
     }
 
-    /// Returns the table's definition under a scratch name.
-    fn moved(&self, table: &TableSchema, name: &str, parent: impl Fn(&TableName) -> String) -> Result<TableSchema, Error> {
-        let parent = |schema: Option<&str>, parent_table: &str| {
-            parent(&TableName::new(schema.unwrap_or(&table.name.schema), parent_table))
-        };
-        let create_sql = self.relocated(&table.create_sql, name, parent);
-        Ok(TableSchema {
-            name: TableName::new(&self.schema, name),
-            // Keep a definition that cannot be parsed unchanged, so that `create` refuses it and quotes its text.
-            create_sql: create_sql.unwrap_or_else(|| table.create_sql.clone()),
-            ..table.clone()
-        })
-    }
-
-    /// Rewrites a definition to use scratch names. Constraint names must be unique in a schema, so each constraint gets a name
-    /// that no other test uses.
-    fn relocated(&self, create_sql: &str, name: &str, parent: impl Fn(Option<&str>, &str) -> String) -> Option<String> {
-        let constraint = |old: &str| {
+    /// Returns the table under a scratch name. Constraint names must be unique in a schema, so each constraint gets a name that no
+    /// other test uses.
+    fn moved(&self, table: &TableSchema, name: &str, parent: impl Fn(&TableName) -> String) -> TableSchema {
+        let mut definition = TableDefinition::clone(&table.definition);
+        definition.make_plain(&unportable_columns(&table.definition, self.session.flavor().server()));
+        definition.map_parents(|old| Some(TableName::new(&self.schema, parent(old))));
+        let keys = definition.foreign_keys.iter_mut().map(|key| &mut key.name);
+        for name in keys.chain(definition.checks.iter_mut().map(|check| &mut check.name)) {
             let number = self.names.borrow().len();
-            self.scratch_name("c", number, old)
-        };
-        definition::relocated(create_sql, name, constraint, parent)
+            *name = self.scratch_name("c", number, name);
+        }
+        TableSchema::defined(TableName::new(&self.schema, name), definition)
     }
 
     /// Returns a name like `peer_try_7_t3_`. The trailing underscore ensures that no such name is a prefix of another.
@@ -287,10 +273,7 @@ struct TableGroups<'a> {
 impl<'a> TableGroups<'a> {
     fn new(tables: &'a [TableSchema]) -> Self {
         let mut known: HashMap<String, usize> = HashMap::new();
-        let body = |table: &TableSchema| {
-            let (_, body) = table.create_sql.split_once(" (\n").unwrap_or_default();
-            without_counter(body)
-        };
+        let body = |table: &TableSchema| String::from(TableDefinition::clone(&table.definition));
         Self {
             first: tables
                 .iter()
@@ -338,6 +321,36 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
         quote::qualified(schema, prefix)
     );
     session.execute(sql).await.map(drop)
+}
+
+/// Creates the shadow schema and locks it against other jobs.
+async fn lock_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
+    let taken: Option<Option<i64>> = session
+        .first(format!("SELECT GET_LOCK({}, {})", schema_lock_name(schema), wait.as_secs()))
+        .await?;
+    if taken.flatten() != Some(1) {
+        return Err(Error::timed_out(
+            session.address(),
+            "the request to lock the shadow schema, which other jobs normally hold for only milliseconds",
+            wait,
+        ));
+    }
+    create::ensure_schema(session, schema, None).await?;
+    let mark = format!(
+        "CREATE TABLE IF NOT EXISTS {} (id INT PRIMARY KEY) ENGINE=InnoDB COMMENT={}",
+        quote::qualified(schema, MARK),
+        quote::text(&format!("{FENCE_COMMENT}, shadow tables"))
+    );
+    session.execute(mark).await.map(drop)
+}
+
+async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+    let sql = format!("SELECT RELEASE_LOCK({})", schema_lock_name(schema));
+    session.first::<Option<i64>>(sql).await.map(drop)
+}
+
+fn schema_lock_name(schema: &str) -> String {
+    quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
 }
 
 fn lock_name(prefix: &str) -> String {

@@ -1,7 +1,7 @@
 //! The journal of schema changes on the target. It records which change was started, and how to determine later whether it
 //! completed (docs/algorithms/ddl.md).
 //!
-//! Used by `run`. The journal stores hashes of a table's definition before and after the change, which show whether the table was
+//! Used by `run`. The journal stores a hash of a table's definition before the change, which shows whether the table was
 //! altered (`core::ddl::takeover`). Hashes cannot show whether a RENAME has run, because tables that swap names may have
 //! identical definitions. The same atomic statement therefore also renames a marker table.
 
@@ -56,10 +56,7 @@ fn attempt(before: String, after: String) -> Attempt {
     match restarts {
         Some(restarts) => Attempt::Asked { restarts, before },
         None if after == REFUSED => Attempt::Refused { before },
-        None => Attempt::Begun {
-            before,
-            after: Some(after).filter(|after| !after.is_empty()),
-        },
+        None => Attempt::Begun { before },
     }
 }
 
@@ -67,7 +64,7 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
     match attempt {
         Attempt::None => ("", String::new()),
         Attempt::Asked { restarts, before } => (before, format!("{ASKED}{restarts}")),
-        Attempt::Begun { before, after } => (before, after.clone().unwrap_or_default()),
+        Attempt::Begun { before } => (before, String::new()),
         Attempt::Refused { before } => (before, REFUSED.to_owned()),
     }
 }
@@ -175,15 +172,15 @@ mod tests {
     #[test]
     fn attempts_round_trip() {
         let before = || "b".to_owned();
-        let begun = |after: Option<&str>| Attempt::Begun {
-            before: before(),
-            after: after.map(str::to_owned),
-        };
         let asked = Attempt::Asked {
             restarts: 3,
             before: before(),
         };
-        for one in [begun(None), begun(Some("0af")), asked, Attempt::Refused { before: before() }] {
+        for one in [
+            Attempt::Begun { before: before() },
+            asked,
+            Attempt::Refused { before: before() },
+        ] {
             let (before, after) = hashes(&one);
             assert_eq!(attempt(before.to_owned(), after), one);
         }

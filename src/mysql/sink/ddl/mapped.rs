@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::ddl::rewrite::ColumnChanges;
-use crate::core::table::difference::ColumnOutcome;
-use crate::core::table::mapping::{MappedColumn, is_same, staging_name};
+use crate::core::schema::change::ChangeIntent;
+use crate::core::sql::name::{has_name, is_same_name};
+use crate::core::table::mapping::{MappedColumn, staging_name};
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -12,29 +12,27 @@ use crate::mysql::sink::ddl::context::DdlContext;
 
 /// Returns the table's definition after a skipped statement. The target is unchanged, and rows include only the columns that
 /// both sides have.
-pub(super) fn skipped(
-    at: &DdlContext,
-    before: &TableSchema,
-    after: TableSchema,
-    changes: &ColumnChanges,
-) -> Result<TableSchema, Error> {
-    let plain = before.with_plain_columns();
-    let before = &*plain;
+pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<TableSchema, Error> {
+    let intent = &at.ddl.intent;
     let impossible = |found: String| {
         let expected = "a change that can be skipped: added or dropped columns, indexes, constraints, options";
         at.refused(&format!("the policy skips the statement, but {found}"), expected)
     };
-    if changes.is_partition_work {
+    if intent.removes_rows()
+        || before.definition.partitioning != after.definition.partitioning
+            && !intent.repartitions
+            && after.definition.partitioning.is_some()
+    {
         return Err(impossible("a partition operation may remove rows".into()));
     }
     if before.key_names() != after.key_names() {
         return Err(impossible("the table's key changes".into()));
     }
-    let mut left = left_out(before, changes);
+    let mut left = left_out(before, intent);
     for column in &after.columns {
-        match source_before(&column.name, before, changes) {
+        match source_before(&column.name, before, intent) {
             None => left.push(column.name.clone()),
-            Some(old) if !is_same(&old.name, &column.name) => {
+            Some(old) if !is_same_name(&old.name, &column.name) => {
                 return Err(impossible(format!("column `{}` is renamed", old.name)));
             }
             Some(old) if (&old.kind, &old.charset, old.is_generated) != (&column.kind, &column.charset, column.is_generated) => {
@@ -47,29 +45,24 @@ pub(super) fn skipped(
             Some(_) => {}
         }
     }
-    at.completed(after, &left)
+    at.resolved_table(&after.name, &left)
 }
 
 /// Returns the columns that are not replicated because the schema change that added them was skipped. The names reflect any
-/// renames in `changes`.
-pub(super) fn left_out(before: &TableSchema, changes: &ColumnChanges) -> Vec<String> {
+/// renames in `intent`.
+pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<String> {
     let old = before.map.iter().flat_map(|map| map.left_out.iter());
-    old.filter(|name| !changes.dropped.iter().any(|gone| is_same(gone, name)))
-        .map(|name| {
-            let renamed = changes.renamed.iter().find(|(from, _)| is_same(from, name));
-            renamed.map_or(name, |(_, to)| to).clone()
-        })
-        .collect()
+    let kept = old.filter(|name| !has_name(&intent.dropped_columns, name));
+    kept.map(|name| intent.new_column_name(name).to_owned()).collect()
 }
 
 /// Returns the old column that supplies this column's values.
-fn source_before<'a>(name: &str, before: &'a TableSchema, changes: &ColumnChanges) -> Option<&'a Column> {
-    let from = match changes.renamed.iter().find(|(_, new)| is_same(new, name)) {
-        Some((old, _)) => old.as_str(),
-        None if changes.dropped.iter().any(|gone| is_same(gone, name)) => return None,
-        None => name,
-    };
-    before.columns.iter().find(|column| is_same(&column.name, from))
+fn source_before<'a>(name: &str, before: &'a TableSchema, intent: &ChangeIntent) -> Option<&'a Column> {
+    let mut kept = before
+        .columns
+        .iter()
+        .filter(|old| !has_name(&intent.dropped_columns, &old.name));
+    kept.find(|old| is_same_name(intent.new_column_name(&old.name), name))
 }
 
 /// Returns the renames to run atomically on the target, including those of staging tables. `departures` gives the new target name
@@ -121,34 +114,28 @@ pub(super) fn renames(
     out.chain(back).collect()
 }
 
-/// Maps each column of the target table's new definition to the old column that it came from.
-pub(super) fn column_outcomes(
-    at: &DdlContext,
-    before: &TableSchema,
-    after: &TableSchema,
-    changes: &ColumnChanges,
-) -> Result<Vec<ColumnOutcome>, Error> {
-    let old_columns = replicated_columns(before);
-    replicated_columns(after)
-        .into_iter()
-        .map(|(source, name)| {
-            let Some(old) = source_before(&source, before, changes) else {
-                return Ok(ColumnOutcome { before: None, name });
-            };
-            let carried = old_columns.iter().find(|(known, _)| is_same(known, &old.name));
-            let carried = carried.ok_or_else(|| {
-                let found = format!(
-                    "column `{source}` takes its values from `{}`, which is not replicated",
-                    old.name
-                );
-                at.refused(&found, "columns whose values are already on the target")
-            })?;
-            Ok(ColumnOutcome {
-                before: Some(carried.1.clone()),
-                name,
-            })
-        })
-        .collect()
+/// Returns the statement's intent in terms of the target table's columns.
+pub(super) fn target_intent(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<ChangeIntent, Error> {
+    let mut intent = ChangeIntent {
+        renamed_columns: Vec::new(),
+        ..at.ddl.intent.clone()
+    };
+    let mut unclaimed = replicated_columns(before);
+    for (source, name) in replicated_columns(after) {
+        let Some(old) = source_before(&source, before, &at.ddl.intent) else {
+            continue;
+        };
+        let place = unclaimed.iter().position(|(known, _)| *known == old.name).ok_or_else(|| {
+            let found = format!(
+                "column `{source}` takes its values from `{}`, which is not replicated",
+                old.name
+            );
+            at.refused(&found, "columns whose values are already on the target")
+        })?;
+        intent.rename_column(&unclaimed.remove(place).1, &name);
+    }
+    intent.dropped_columns = unclaimed.into_iter().map(|(_, name)| name).collect();
+    Ok(intent)
 }
 
 /// Returns the source and target names of the replicated columns, in the target's order.

@@ -10,11 +10,10 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::core::copy::deferred_index::deferred_indexes;
+use crate::core::copy::deferred_index::{deferred_indexes, plain_indexes};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
 use crate::core::stream::progress::CopyRow;
-use crate::core::table::definition::plain_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
@@ -22,7 +21,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::{create, ddl_session};
 
 /// Pause before retrying after a lock wait timeout. Each attempt waits up to a minute for another session's lock on the table.
 const LOCK_DELAY: Duration = Duration::from_secs(10);
@@ -198,14 +197,13 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     );
     let present: Vec<String> = session.rows(sql).await?;
     let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
-    let missing = plain_indexes(&table.create_sql)
-        .into_iter()
-        .filter(|index| is_missing(&index.name));
-    let mut clauses: Vec<String> = missing.map(|index| format!("ADD {}", index.definition)).collect();
+    let definition = create::translated(&table, session.flavor().server());
+    let missing = plain_indexes(&definition).filter(|index| is_missing(&index.name));
+    let mut clauses: Vec<String> = missing.map(|index| format!("ADD {}", index.sql(definition.family))).collect();
     if !clauses.is_empty() {
         clauses.extend((!is_exclusive).then(|| "LOCK = NONE".to_owned()));
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), clauses.join(", "));
-        while let Err(error) = ddl_session::statement(&mut session, sql.as_bytes()).await {
+        while let Err(error) = ddl_session::statement(&mut session, &sql, &[&table.name]).await {
             if is_exclusive || !error.is_lock_conflict() {
                 return Err(with_context(error, &table.name, sql));
             }

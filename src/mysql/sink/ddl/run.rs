@@ -6,26 +6,29 @@
 //! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
 
 use crate::core::ddl::outcome::DdlOutcome;
-use crate::core::ddl::rewrite::{self, Engine, IgnoredKeys};
-use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
+use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
-use crate::core::redactable::redactable;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
-use crate::core::stream::catalog::{Catalog, CatalogChange};
+use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress_edit::ListEdit;
-use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep, RowEffect};
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
-use crate::mysql::sink::ddl::alteration::{self, EarlierAttempts};
+use crate::mysql::sink::ddl::alteration::{self, EarlierAttempts, TargetChange};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
-use crate::mysql::sink::ddl::expectation::{self, DdlExpectation};
 use crate::mysql::sink::ddl::journal::{self, Intent, Marker};
 use crate::mysql::sink::ddl::steps::{StepPlan, Steps};
+use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::shared;
+use mysql_async::prelude::Queryable;
+use tracing::warn;
 
 /// The job's settings for one schema change.
 #[derive(Clone, Copy, Debug)]
@@ -48,9 +51,11 @@ pub(crate) struct DdlRun {
     seq: Seq,
     attempt: Attempt,
     plan: StepPlan,
-    /// `None` unless the plan has a statement that must not run twice.
-    expectation: Option<DdlExpectation>,
+    /// The journal entry to write before the plan runs; `None` unless the plan has a statement that must not run twice.
+    planned_attempt: Option<Attempt>,
     is_refused: bool,
+    /// Whether planning failed because an operator must approve the plan.
+    has_objection: bool,
 }
 
 impl DdlRun {
@@ -81,11 +86,10 @@ impl DdlRun {
             _ => (Seq(0), Attempt::None),
         };
         let outcome = DdlOutcome::begin(progress, ddl, &wanted);
-        let engine = engine_after(ddl, &outcome);
         let at = DdlContext {
-            ddl: for_target(ddl, request.mode, engine, &wanted, outcome.catalog()),
+            ddl: with_mode(ddl, request.mode),
             outcome,
-            engine,
+            server: session.flavor().server(),
             protected,
             mode: request.mode,
             meta,
@@ -101,19 +105,22 @@ impl DdlRun {
             seq,
             attempt,
             plan: StepPlan::default(),
-            expectation: None,
+            planned_attempt: None,
             is_refused: false,
+            has_objection: false,
         };
-        if engine == Engine::WithoutOwnRows && request.mode == DdlMode::Apply && !ddl.is_preparatory() {
-            return Err(run.at.refused(
-                "the table's storage engine does not store rows itself",
-                "InnoDB, MyISAM or a similar engine",
-            ));
-        }
         run.require_sole_writer().await?;
-        if request.needs_approval && matches!(run.attempt, Attempt::None | Attempt::Asked { .. }) && !run.is_approved() {
+        let missing = run.at.missing_features();
+        if (request.needs_approval || !missing.is_empty())
+            && matches!(run.attempt, Attempt::None | Attempt::Asked { .. })
+            && !run.is_approved()
+        {
             run.record_pause(committer).await?;
-            return Err(approval_required(ddl));
+            return Err(if missing.is_empty() {
+                approval_required(ddl)
+            } else {
+                no_equivalent(&run.at, &missing)
+            });
         }
         Ok(run)
     }
@@ -147,7 +154,19 @@ impl DdlRun {
     /// Records in the journal that the job is waiting for an operator at this change, unless that is already recorded.
     async fn record_pause(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if !matches!(self.attempt, Attempt::Asked { .. }) {
-            let before = expectation::current_hash(&mut self.session, &self.at).await?;
+            let altered = self
+                .at
+                .ddl
+                .resolved_table()
+                .and_then(|table| self.at.outcome.table(&table.name));
+            let current = match altered {
+                Some(table) => inspect::definition(&mut self.session, table.target_name()).await?,
+                None => None,
+            };
+            let before = match &self.attempt {
+                Attempt::Refused { before } => before.clone(),
+                _ => alteration::definition_hash(&current.unwrap_or_default()),
+            };
             write_intent(
                 &self.at.ddl,
                 &Attempt::Asked {
@@ -174,6 +193,7 @@ impl DdlRun {
     async fn plan_steps(&mut self) -> Result<(), Error> {
         self.plan.is_renamed = self.renames() && self.attempt.is_begun() && self.marker.is_renamed(&mut self.session).await?;
         let earlier = EarlierAttempts {
+            attempt: &self.attempt,
             is_renamed: self.plan.is_renamed,
             is_approved: self.is_approved(),
         };
@@ -181,53 +201,56 @@ impl DdlRun {
         // for swapping in the ghost table depends on it.
         for step in &self.at.ddl.steps {
             if let DdlStep::Catalog(change @ CatalogChange::GhostTool { .. }) = step {
-                self.at.outcome.note(change, &self.at.ddl, None);
+                self.at.outcome.note(change, &self.at.ddl);
             }
         }
         let session = &mut self.session;
         let at = &self.at;
         for step in &at.ddl.steps {
             match step {
-                DdlStep::Execute { table, .. } | DdlStep::Swap { table, .. } => {
+                DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
                     let alteration = self
                         .plan
                         .alteration
                         .insert(alteration::plan(session, at, step, earlier).await?);
-                    if let Some(statement) = &alteration.statement {
-                        let tables = (at.known(table)?, alteration.table.as_ref());
-                        self.expectation = Some(expectation::predict(session, at, tables, statement, &self.attempt).await?);
+                    match alteration.objection.take() {
+                        Some(objection) if earlier.is_approved => {
+                            warn!(%objection, "continuing, because an operator has approved the schema change")
+                        }
+                        Some(objection) => {
+                            self.has_objection = true;
+                            return Err(objection);
+                        }
+                        None => {}
                     }
+                    self.planned_attempt = alteration.change.as_ref().map(TargetChange::attempt);
                 }
-                DdlStep::Exchange { table, with } if can_exchange(session, at, [table, with]).await? => {
-                    self.plan.exchange = at.source_statement(&at.chosen(table)?);
-                    self.expectation =
-                        Some(expectation::predict_exchange(session, at.known(with)?.target_name(), &self.attempt).await?);
+                DdlStep::Exchange { table, with, .. } if can_exchange(session, at, [table, with]).await? => {
+                    let before = checksum(session, at.known(with)?.target_name()).await?;
+                    let is_due = verdict(&self.attempt, &before, Some(self.attempt.is_begun())) == TakeoverDecision::Run;
+                    self.plan.exchange = Some(is_due);
+                    self.planned_attempt = is_due.then_some(Attempt::Begun { before });
                 }
                 _ => {}
             }
         }
-        self.plan.is_executed = self
-            .expectation
-            .as_ref()
-            .is_some_and(|expectation| expectation.verdict == TakeoverDecision::Done);
         Ok(())
     }
 
     /// Commits a journal entry for the change before it runs. Does nothing if the entry already exists or if every step is safe
     /// to repeat.
     pub(crate) async fn record_intent(&mut self, committer: &mut Committer) -> Result<(), Error> {
-        let is_needed = self.renames() || (self.expectation.is_some() && !self.plan.is_executed);
+        let is_needed = self.renames() || self.planned_attempt.is_some();
         if !is_needed || self.attempt.is_begun() {
             return Ok(());
         }
         if self.renames() {
             self.marker.create(&mut self.session).await?;
         }
-        let repeatable = Attempt::Begun {
-            before: String::new(),
-            after: None,
-        };
-        self.attempt = self.expectation.as_ref().map_or(repeatable, DdlExpectation::attempt);
+        self.attempt = self
+            .planned_attempt
+            .take()
+            .unwrap_or(Attempt::Begun { before: String::new() });
         self.seq = write_intent(&self.at.ddl, &self.attempt, committer).await?;
         Ok(())
     }
@@ -247,7 +270,7 @@ impl DdlRun {
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
     /// that the job is waiting for an operator.
     pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
-        if matches!(error, Error::ShardsDisagree { .. }) {
+        if self.has_objection || matches!(error, Error::ShardsDisagree { .. }) {
             return self.record_pause(committer).await;
         }
         if !self.is_refused {
@@ -301,50 +324,9 @@ impl DdlRun {
     }
 }
 
-fn engine_after(ddl: &Ddl, outcome: &DdlOutcome) -> Engine {
-    let model = ddl.steps.iter().find_map(|step| match step {
-        DdlStep::Create { like, .. } => like.as_ref(),
-        DdlStep::Execute { table, .. } => Some(table),
-        _ => None,
-    });
-    let inherited = match model.and_then(|name| outcome.table(name)) {
-        Some(table) if !table.is_innodb() => Engine::Other,
-        _ => Engine::InnoDb,
-    };
-    rewrite::engine(&ddl.statement, ddl.session.parse_mode()).unwrap_or(inherited)
-}
-
-/// Returns the schema change with its statement rewritten to mean the same on the target as on the source.
-fn for_target(ddl: &Ddl, mode: DdlMode, engine: Engine, wanted: &TableSelector, catalog: &Catalog) -> Ddl {
-    let (mut ddl, reading) = (ddl.clone(), ddl.session.parse_mode());
-    let rule_of = |table: &TableName| {
-        let original = ddl.steps.iter().find_map(|step| match step {
-            DdlStep::Catalog(CatalogChange::GhostCreated { original, .. }) => Some(original),
-            _ => catalog.ghost(table).map(|ghost| &ghost.original),
-        });
-        wanted.choice(original.unwrap_or(table))?.rule
-    };
-    let plain_columns = ddl
-        .defined_table()
-        .and_then(rule_of)
-        .map(|rule| rule.to.plain_columns)
-        .unwrap_or_default();
-    ddl.statement = rewrite::self_contained(&ddl.statement, reading, ddl.schema_collation.as_deref());
-    if engine != Engine::InnoDb {
-        ddl.statement = rewrite::without_ignored_keys(&ddl.statement, reading, IgnoredKeys::All);
-    }
-    if let Some(plain) = rewrite::with_plain_columns(&ddl.statement, reading, &plain_columns) {
-        ddl.statement = plain;
-        // The target stores this generated column as a plain column, so only the source can compute its values for existing rows.
-        match ddl.steps.first_mut() {
-            Some(DdlStep::Execute { rows, .. }) => *rows = RowEffect::Unpredictable,
-            Some(DdlStep::Catalog(CatalogChange::GhostAltered { ghost })) => {
-                let outdated = CatalogChange::GhostOutdated { ghost: ghost.clone() };
-                ddl.steps.push(DdlStep::Catalog(outdated));
-            }
-            _ => {}
-        }
-    }
+/// Returns the schema change with the steps that this mode requires.
+fn with_mode(ddl: &Ddl, mode: DdlMode) -> Ddl {
+    let mut ddl = ddl.clone();
     if mode == DdlMode::Skip
         && ddl.kind == DdlKind::CreateTable
         && let Some(step) = ddl.steps.last_mut()
@@ -355,9 +337,23 @@ fn for_target(ddl: &Ddl, mode: DdlMode, engine: Engine, wanted: &TableSelector, 
     ddl
 }
 
-/// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target.
+/// Returns the checksum that shows whether an `EXCHANGE PARTITION` has run, because a second run would undo it. If the partition and
+/// the table have identical rows, the checksum does not change, but a second run is then harmless.
+async fn checksum(session: &mut Session, table: &TableName) -> Result<String, Error> {
+    let sql = format!("CHECKSUM TABLE {}", quote::table(table));
+    let reading = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "the checksum of a table", async |conn| {
+        conn.query_first::<(String, Option<u64>), _>(sql).await
+    });
+    Ok(reading
+        .await?
+        .and_then(|(_, checksum)| checksum)
+        .unwrap_or_default()
+        .to_string())
+}
+
+/// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target, in the same partitions.
 async fn can_exchange(session: &mut Session, at: &DdlContext, names: [&TableName; 2]) -> Result<bool, Error> {
-    let mut is_possible = at.mode == DdlMode::Apply;
+    let mut is_possible = at.mode == DdlMode::Apply && at.ddl.session.server.is_like(at.server);
     for name in names {
         let table = at.known(name)?;
         is_possible = is_possible
@@ -387,6 +383,15 @@ fn with_context(ddl: &Ddl, error: Error) -> Error {
             reason: redactable!("error {code}: {}", message),
         },
         other => other,
+    }
+}
+
+fn no_equivalent(at: &DdlContext, missing: &[String]) -> Error {
+    Error::NotReplicable {
+        gtid: at.ddl.gtid.to_string(),
+        found: redactable!("`{}`, but {} has no equivalent of {}", at.ddl.excerpt(), Redactable::from(at.server.to_string()), Redactable::sensitive(missing.join(", or of "))),
+        expected: "a definition that the target can express".into(),
+        fix: "to make the change without this feature, run `peer restart JOB`, and later `peer verify JOB`. Otherwise remove the table from the job".into(),
     }
 }
 

@@ -13,12 +13,12 @@ use tracing::info;
 
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
+use crate::core::schema::compare::is_unchanged;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::ScopeChange;
-use crate::core::table::definition::without_counter;
+use crate::core::table::compatibility;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
-use crate::core::table::{compatibility, foreign_key};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, table_exists};
@@ -89,11 +89,8 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
     let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
     for by in &mut change.copied {
-        by.table.state = TableState {
-            implicit_indexes: std::mem::take(&mut by.table.state.implicit_indexes),
-            has_other_engine: by.table.state.has_other_engine,
-            ..TableState::default()
-        };
+        by.table.state = TableState::default();
+        by.table.choose_plain_columns(committer.session().session().flavor().server());
         alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
@@ -131,14 +128,14 @@ fn row_of(by: &Replacement) -> CopyRow {
 
 /// Returns the initial copy progress row for a table that this job has not yet written to on the target.
 async fn initial_copy_row(
-    by: &Replacement,
+    by: &mut Replacement,
     tables: &[TableSchema],
     present: &mut Vec<TableSchema>,
     committer: &mut Committer,
     registry: &mut TargetTables,
 ) -> Result<CopyRow, Error> {
     let made = TableManager::new(committer, registry)
-        .create_table(tables, &by.table, true, present)
+        .create_table(tables, &mut by.table, true, present)
         .await?;
     Ok(CopyRow {
         old_rows: made.old_rows,
@@ -171,8 +168,7 @@ async fn prepare_recopy(
     // If a user has extended the target table, the table keeps its definition. If it is unchanged since the job created it, it
     // gets the job's current definition.
     let before = known.live_target_definition();
-    let has_other_definition =
-        before.columns != table.columns || without_counter(&before.create_sql) != without_counter(&table.create_sql);
+    let has_other_definition = before.columns != table.columns || !is_unchanged(&before.definition, &table.definition);
     let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
     let is_as_made = found
         .get(&table.name)
@@ -278,8 +274,8 @@ async fn is_usable(staging: &TableSchema, committer: &mut Committer) -> Result<b
 async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
     let meta = committer.owner().meta().clone();
     let table = committer.committed().named(&row.table)?.1.clone();
-    let parents = foreign_key::parents(&table);
-    let is_related = |other: &&TableSchema| parents.contains(&other.name) || foreign_key::parents(other).contains(&table.name);
+    let parents = table.definition.parents();
+    let is_related = |other: &&TableSchema| parents.contains(&&other.name) || other.definition.parents().contains(&&table.name);
     let present: Vec<TableSchema> = committer
         .committed()
         .get()

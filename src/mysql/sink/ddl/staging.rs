@@ -5,10 +5,11 @@
 
 use tracing::warn;
 
-use crate::core::table::foreign_key::{constraint_of, with_lines};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::constraint::CheckConstraint;
 use crate::core::table::mapping::{retired_name, staging_name};
+use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::{definition, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, table_exists};
@@ -28,11 +29,13 @@ pub(super) async fn create(
     let mut wanted = table.live_target_definition().into_owned();
     let staging = staging_name(&wanted.name);
     create::drop_table(session, meta, &staging).await?;
-    if table_exists(session, &wanted.name).await? {
-        let live = inspect::create_sql(session, &wanted.name).await?.unwrap_or_default();
+    if let Some(mut live) = inspect::definition(session, &wanted.name).await? {
         release_constraints(session, &wanted, &live).await?;
         if keeps_form {
-            wanted.create_sql = with_constraints_of(&live, &wanted.create_sql);
+            let own = create::translated(&wanted, session.flavor().server());
+            live.foreign_keys = own.foreign_keys;
+            live.checks = own.checks;
+            wanted.definition = live.into();
         }
     }
     create::create_table(session, &reshape::renamed(&wanted, &staging), present).await
@@ -41,36 +44,28 @@ pub(super) async fn create(
 /// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because
 /// constraint names must be unique in a schema. It also prevents the stale table's foreign keys from blocking changes to their
 /// parent tables.
-pub(super) async fn release_constraints(session: &mut Session, wanted: &TableSchema, live: &str) -> Result<(), Error> {
-    let needed = definition::constraints(&wanted.create_sql);
-    let drop = |line: &str| {
-        let (name, body) = constraint_of(line)?;
-        let kind = if body.starts_with("CHECK") {
-            needed.contains(&name).then_some("CHECK")?
-        } else {
-            "FOREIGN KEY"
-        };
-        Some(format!("DROP {kind} {}", quote::identifier(&name)))
-    };
-    let drops: Vec<String> = definition::definition_lines(live).into_iter().filter_map(drop).collect();
+pub(super) async fn release_constraints(
+    session: &mut Session,
+    wanted: &TableSchema,
+    live: &TableDefinition,
+) -> Result<(), Error> {
+    let server = session.flavor().server();
+    let needed = create::translated(wanted, server).checks;
+    // In MariaDB, the name of a check is unique only in its table.
+    let checks = live
+        .checks
+        .iter()
+        .filter(|check| !server.is_mariadb() && needed.iter().any(|own| own.name == check.name));
+    let checks = checks.map(|check| format!("DROP CHECK {}", quote::identifier(&check.name)));
+    let keys = live
+        .foreign_keys
+        .iter()
+        .map(|key| format!("DROP FOREIGN KEY {}", quote::identifier(&key.name)));
+    let drops: Vec<String> = keys.chain(checks).collect();
     if drops.is_empty() {
         return Ok(());
     }
-    run(
-        session,
-        &format!("ALTER TABLE {} {}", quote::table(&wanted.name), drops.join(", ")),
-    )
-    .await
-}
-
-fn with_constraints_of(live: &str, wanted: &str) -> String {
-    let constraints = definition::definition_lines(wanted)
-        .into_iter()
-        .filter(|line| constraint_of(line).is_some());
-    let constraints: String = constraints.flat_map(|line| [",\n", line]).collect();
-    let mut merged = with_lines(live, |line| constraint_of(line).is_none().then(|| line.to_owned()));
-    merged.insert_str(merged.rfind("\n)").unwrap_or(merged.len()), &constraints);
-    merged
+    ddl_session::alter(session, &wanted.name, &drops.join(", ")).await
 }
 
 /// Replaces the live table with its complete staging table.
@@ -83,9 +78,10 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -
         } else {
             String::new()
         };
-        run(
+        ddl_session::statement(
             session,
             &format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live)),
+            &[live],
         )
         .await?;
     }
@@ -101,15 +97,28 @@ pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName
 pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
     let table = table.live_target_definition();
     abandon(session, meta, &table.name).await?;
-    let Some(live) = inspect::create_sql(session, &table.name).await? else {
+    let Some(live) = inspect::definition(session, &table.name).await? else {
         return Ok(());
     };
-    let present = definition::constraints(&live);
-    for line in definition::definition_lines(&table.create_sql) {
-        let Some((name, _)) = constraint_of(line).filter(|(name, _)| !present.contains(name)) else {
-            continue;
-        };
-        match run(session, &format!("ALTER TABLE {} ADD {line}", quote::table(&table.name))).await {
+    let wanted = create::translated(&table, session.flavor().server());
+    let tables: Vec<&TableName> = wanted.references().chain([&table.name]).collect();
+    let clauses = wanted
+        .foreign_keys
+        .iter()
+        .map(|key| key.sql(""))
+        .chain(wanted.checks.iter().map(CheckConstraint::sql));
+    let missing = wanted
+        .constraint_names()
+        .zip(clauses)
+        .filter(|(name, _)| !live.constraint_names().any(|own| own == *name));
+    for (name, clause) in missing.collect::<Vec<_>>() {
+        match ddl_session::statement(
+            session,
+            &format!("ALTER TABLE {} ADD {clause}", quote::table(&table.name)),
+            &tables,
+        )
+        .await
+        {
             // The live table may have an older definition.
             Err(error @ Error::Server { .. }) => {
                 warn!(table = %table.name, constraint = %name, %error, "a constraint cannot be restored")
@@ -133,13 +142,10 @@ async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &T
     if session.first::<u32>(sql).await?.is_none() || !table_exists(session, live).await? {
         return Ok(());
     }
-    run(
+    ddl_session::statement(
         session,
         &format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other)),
+        &[live],
     )
     .await
-}
-
-async fn run(session: &mut Session, sql: &str) -> Result<(), Error> {
-    ddl_session::statement(session, sql.as_bytes()).await
 }

@@ -7,26 +7,22 @@ use std::collections::BTreeMap;
 
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
-use crate::core::scope::selector::RowMapping;
+use crate::core::schema::compare::differences;
+use crate::core::schema::constraint::ForeignKey;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
-use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::mapping::staging_name;
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::{definition, foreign_key};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::alteration::{self, Alteration};
-use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
-use crate::mysql::sink::ddl::expectation::ignore_refusal;
+use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::Marker;
-use crate::mysql::sink::ddl::shadow::Shadows;
-use crate::mysql::sink::ddl::{foreign_indexes, mapped, staging};
+use crate::mysql::sink::ddl::{mapped, staging};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
 use tracing::{info, warn};
@@ -36,10 +32,8 @@ use tracing::{info, warn};
 pub(super) struct StepPlan {
     /// For `DdlStep::Execute` and `DdlStep::Swap`.
     pub alteration: Option<Alteration>,
-    /// For `DdlStep::Exchange`; `None` if both tables are copied again instead.
-    pub exchange: Option<TargetStatement>,
-    /// Whether an earlier owner or an operator has already run the planned statement.
-    pub is_executed: bool,
+    /// For `DdlStep::Exchange`: whether the statement must still run. `None` if both tables are copied again instead.
+    pub exchange: Option<bool>,
     /// Whether an earlier owner has renamed the tables, which implies that all preceding steps are done.
     pub is_renamed: bool,
 }
@@ -68,7 +62,7 @@ impl Steps<'_> {
     async fn step(&mut self, step: &DdlStep) -> Result<(), Error> {
         match step {
             DdlStep::Execute { table, .. } | DdlStep::Swap { table, .. } => self.alter(step, table).await,
-            DdlStep::Create { table, like, .. } => self.create(table, like.as_ref()).await,
+            DdlStep::Create { table, .. } => self.create(table).await,
             DdlStep::Drop { table } => self.drop_table(table).await,
             DdlStep::Replace { table, .. } if self.at.mode == DdlMode::Skip && self.at.ddl.kind == DdlKind::DropTable => {
                 self.drop_table(table).await
@@ -76,7 +70,10 @@ impl Steps<'_> {
             DdlStep::Truncate { table } => self.truncate(table).await,
             DdlStep::Repoint { pairs } => self.repoint(pairs).await,
             DdlStep::AlterSchema { schema, collation } => self.alter_schema(schema, collation).await,
-            DdlStep::Catalog(change) => self.note(change).await,
+            DdlStep::Catalog(change) => {
+                self.at.outcome.note(change, &self.at.ddl);
+                Ok(())
+            }
             _ if self.at.mode == DdlMode::Skip => Err(self.at.not_skippable()),
             DdlStep::Rename { pairs, moved } => self.rename(pairs, moved).await,
             DdlStep::Replace { table, by: None } => {
@@ -89,63 +86,31 @@ impl Steps<'_> {
         }
     }
 
-    /// Runs the statement that is recorded in the journal, unless it has already run.
-    async fn execute(&mut self, table: &TableSchema, statement: &TargetStatement) -> Result<(), Error> {
-        if self.plan.is_executed {
-            return Ok(());
-        }
-        let outcome = foreign_indexes::alter_as(
-            self.session,
-            table.target_name(),
-            &implicit_indexes(table),
-            &statement.text,
-            &statement.session,
-        )
-        .await;
+    /// Notes whether the target refused the statement that is recorded in the journal, and returns its outcome.
+    fn executed(&mut self, outcome: Result<(), Error>) -> Result<(), Error> {
         *self.is_refused = matches!(&outcome, Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal);
         outcome
     }
 
     async fn alter(&mut self, step: &DdlStep, name: &TableName) -> Result<(), Error> {
         let Alteration {
-            table,
-            statement,
+            table: after,
+            change,
             mut copy,
+            ..
         } = self.plan.alteration.take().expect("every alteration is planned");
         let before = self.at.known(name)?.clone();
-        if let Some(statement) = &statement {
-            match self.execute(&before, statement).await {
-                Err(error) if alteration::may_copy_instead(self.session, self.at, step, &error).await? => {
-                    copy = Some(ExistingRowsAction::Dropped)
+        if let Some(mut change) = change {
+            let outcome = change.execute(self.session, self.at).await;
+            match self.executed(outcome) {
+                Ok(()) => change.check(self.session, self.at).await?,
+                Err(error) if change.may_copy_instead(self.session, self.at, step, &error).await? => {
+                    *self.is_refused = false;
+                    copy = Some(ExistingRowsAction::Dropped);
                 }
                 Err(error) => return Err(error),
-                Ok(()) if self.at.ddl.indexed_table().is_some() && !before.state.is_replayed => {
-                    foreign_indexes::sync_indexes(
-                        self.session,
-                        before.target_name(),
-                        &implicit_indexes(&before),
-                        self.at.ddl.indexes.as_deref(),
-                    )
-                    .await?;
-                }
-                Ok(()) if let (DdlStep::Swap { .. }, Some(table)) = (step, &table) => {
-                    foreign_indexes::restore_names(self.session, &table.on_target()).await?;
-                }
-                Ok(()) => {}
             }
         }
-        let after = match (table, statement) {
-            (Some(table), _) => table,
-            (None, statement) => {
-                self.at
-                    .read_back(
-                        self.session,
-                        &self.at.chosen(name)?,
-                        &statement.expect("a table or a statement"),
-                    )
-                    .await?
-            }
-        };
         let is_half_copied = self.at.outcome.copy(name).is_some_and(|row| !row.is_done && row.rows > 0);
         if self.applies() && copy.is_none() && is_half_copied && key_differs(&before, &after) {
             self.at.require_sole_writer(self.session, &before).await?;
@@ -161,7 +126,7 @@ impl Steps<'_> {
             });
         }
         if after.columns != before.columns {
-            warn_zoned_columns(&after);
+            warn_generated_columns(&after);
         }
         let outcome = &mut self.at.outcome;
         outcome.put(after);
@@ -174,49 +139,18 @@ impl Steps<'_> {
         Ok(())
     }
 
-    async fn create(&mut self, name: &TableName, like: Option<&TableName>) -> Result<(), Error> {
-        let chosen = self.at.chosen(name)?;
-        self.at.protected.check_writable(&chosen.to).map_err(Error::unsuitable)?;
-        let others = self.at.other_writers(self.session, name, &chosen.to).await?;
-        let is_alone = others.is_empty() && chosen.rule.as_ref().is_none_or(|rule| !rule.merge);
-        let is_mirror = self.applies()
-            && is_alone
-            && like.is_none()
-            && chosen.has_source_layout()
-            && chosen.mapping() == RowMapping::default();
-        let table = if is_mirror && let Some(statement) = self.at.source_statement(&chosen) {
-            self.free_name(&chosen.to, self.at.ddl.schema_collation.clone()).await?;
-            ddl_session::run_as(self.session, &statement.text, &statement.session).await?;
-            let mut table = self.at.read_back(self.session, &chosen, &statement).await?;
-            table.state.is_replayed = true;
-            table
-        } else {
-            let table = self.create_in_shadow(name, like).await?;
-            let mut table = self.at.completed(table, &[])?;
-            table.state.implicit_indexes = like
-                .and_then(|model| self.at.outcome.table(model))
-                .map(implicit_indexes)
-                .unwrap_or_default();
-            if self.applies() {
-                shared::check(&table, &others)?;
-                if is_alone {
-                    self.free_name(&chosen.to, table.schema_collation.clone()).await?;
-                }
-                self.ensure(&table).await?;
-            }
-            table
-        };
-        warn_zoned_columns(&table);
+    async fn create(&mut self, name: &TableName) -> Result<(), Error> {
+        let table = self.at.resolved_table(name, &[])?;
+        let target = table.target_name();
+        self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
+        if self.applies() && self.create_target(&table).await? {
+            let expected = self.at.target_definition(&table);
+            let found = inspect::definition(self.session, target).await?.unwrap_or_default();
+            alteration::require_expected(self.at, target, &expected, &differences(&expected, &found))?;
+        }
+        warn_generated_columns(&table);
         self.at.outcome.put(table);
         Ok(())
-    }
-
-    async fn create_in_shadow(&mut self, name: &TableName, like: Option<&TableName>) -> Result<TableSchema, Error> {
-        let model = like.map(|model| self.at.known(model)).transpose()?;
-        let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
-        let created = shadows.created(name, model, &self.at.ddl).await;
-        shadows.abort(name).await?;
-        created
     }
 
     /// Ensures that the schema exists and that the table name is free. A table that has rows is never dropped.
@@ -230,17 +164,22 @@ impl Steps<'_> {
         create::ensure_schema(self.session, &name.schema, collation.as_deref()).await
     }
 
-    /// Creates the target table. If other shards already write to it, checks the existing table instead.
-    async fn ensure(&mut self, table: &TableSchema) -> Result<(), Error> {
+    /// Creates the target table, and returns true. If other shards already write to it, checks the existing table instead.
+    async fn create_target(&mut self, table: &TableSchema) -> Result<bool, Error> {
+        let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
+        shared::check(table, &others)?;
+        if others.is_empty() && !shared::is_merged(table) {
+            self.free_name(table.target_name(), table.schema_collation.clone()).await?;
+        }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
-        create::ensure(self.session, &table.on_target(), &present, Content::Any)
-            .await
-            .map(drop)
+        create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await
     }
 
     /// Records that a table must be replaced by a new copy. After the commit, `scope_run::clear_tables` recreates the table or
     /// creates its staging table.
     async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
+        let mut by = by.clone();
+        by.table.choose_plain_columns(self.at.server);
         let name = &by.table.name;
         let target = by.table.target_name();
         self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
@@ -261,28 +200,36 @@ impl Steps<'_> {
             }
             Some(_) => ExistingRowsAction::Dropped,
             None => {
-                let others = self.at.other_writers(self.session, name, target).await?;
-                shared::check(&by.table, &others)?;
-                if others.is_empty() && !shared::is_merged(&by.table) {
-                    self.free_name(target, by.table.schema_collation.clone()).await?;
-                }
-                self.ensure(&by.table).await?;
+                self.create_target(&by.table).await?;
                 ExistingRowsAction::None
             }
         };
-        self.at.outcome.replace(by, old_rows);
+        self.at.outcome.replace(&by, old_rows);
         Ok(())
     }
 
     async fn exchange(&mut self, step: &DdlStep) -> Result<(), Error> {
-        let statement = self.plan.exchange.take();
-        if let Some(statement) = &statement {
-            let table = self.at.known(step.tables()[0])?.clone();
-            self.execute(&table, statement).await?;
+        let is_due = self.plan.exchange.take();
+        if let (DdlStep::Exchange { table, with, partition }, Some(true)) = (step, is_due) {
+            let [table, with] = [self.at.known(table)?.target_name(), self.at.known(with)?.target_name()];
+            // The source may hold rows in the partition that do not belong there.
+            let validation = if self.at.server.has_unvalidated_exchange() {
+                " WITHOUT VALIDATION"
+            } else {
+                ""
+            };
+            let sql = format!(
+                "ALTER TABLE {} EXCHANGE PARTITION {} WITH TABLE {}{validation}",
+                quote::table(table),
+                quote::identifier(partition),
+                quote::table(with)
+            );
+            let outcome = ddl_session::statement(self.session, &sql, &[table, with]).await;
+            self.executed(outcome)?;
         }
         for name in step.tables() {
             self.at.outcome.invalidate_ghosts(name);
-            if statement.is_none() && self.applies() {
+            if is_due.is_none() && self.applies() {
                 let table = self.at.known(name)?;
                 self.at.require_sole_writer(self.session, table).await?;
                 if table.is_archive() && table.key.is_none() {
@@ -329,7 +276,8 @@ impl Steps<'_> {
                     renames.push((from, to));
                 }
             }
-            ddl_session::statement(self.session, self.marker.rename_statement(&renames).as_bytes()).await?;
+            let tables: Vec<&TableName> = renames.iter().flat_map(|(from, to)| [from, to]).collect();
+            ddl_session::statement(self.session, &self.marker.rename_statement(&renames), &tables).await?;
         }
         // When a parent table is renamed, the server updates the foreign keys that reference it. That is wrong for a child table
         // whose definition was read from the source after the renames and already used the final names, so restore its foreign
@@ -341,8 +289,8 @@ impl Steps<'_> {
             .collect::<Vec<_>>()
         {
             let child = child.on_target();
-            for (name, key) in definition::foreign_keys(&child.create_sql) {
-                replace_foreign_key(self.session, self.at, &child.name, name, Some(key)).await?;
+            for key in &child.definition.foreign_keys {
+                replace_foreign_key(self.session, self.at, &child.name, &key.name, Some(key)).await?;
             }
         }
         (self.at.outcome, self.plan.is_renamed) = (after, false);
@@ -355,7 +303,7 @@ impl Steps<'_> {
     async fn release_table(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
         self.abandon_staging(name).await?;
         let table = self.at.known(name)?.live_target_definition().into_owned();
-        let live = inspect::create_sql(self.session, &table.name).await?.unwrap_or_default();
+        let live = inspect::definition(self.session, &table.name).await?.unwrap_or_default();
         staging::release_constraints(self.session, &table, &live).await?;
         let stem: String = new.table.chars().take(50).collect();
         let mut free = TableName::new(&table.name.schema, &new.table);
@@ -375,9 +323,11 @@ impl Steps<'_> {
     /// tables may not exist on the target.
     async fn repoint(&mut self, pairs: &[(TableName, TableName)]) -> Result<(), Error> {
         let is_child = |child: &&TableSchema| {
-            foreign_key::parents(child)
+            child
+                .definition
+                .foreign_keys
                 .iter()
-                .any(|parent| pairs.iter().any(|(from, _)| from == parent))
+                .any(|key| pairs.iter().any(|(from, _)| *from == key.parent))
         };
         let children: Vec<TableSchema> = self.at.outcome.tables().filter(is_child).cloned().collect();
         let DdlContext { outcome, wanted, .. } = &mut *self.at;
@@ -390,13 +340,10 @@ impl Steps<'_> {
             if !table_exists(self.session, &before.name).await? {
                 continue;
             }
-            let wanted = definition::foreign_keys(&after.create_sql);
-            for (name, _) in definition::foreign_keys(&before.create_sql)
-                .into_iter()
-                .filter(|key| !wanted.contains(key))
-            {
-                let new = wanted.iter().find(|(other, _)| *other == name).map(|(_, key)| *key);
-                replace_foreign_key(self.session, self.at, &before.name, name, new).await?;
+            let wanted = &after.definition.foreign_keys;
+            for old in before.definition.foreign_keys.iter().filter(|key| !wanted.contains(key)) {
+                let new = wanted.iter().find(|new| new.name == old.name);
+                replace_foreign_key(self.session, self.at, &before.name, &old.name, new).await?;
             }
         }
         Ok(())
@@ -442,7 +389,7 @@ impl Steps<'_> {
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
         for target in [table.target_name()].into_iter().chain(&staging) {
             self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
-            ddl_session::statement(self.session, format!("TRUNCATE TABLE {}", quote::table(target)).as_bytes()).await?;
+            ddl_session::statement(self.session, &format!("TRUNCATE TABLE {}", quote::table(target)), &[target]).await?;
         }
         Ok(())
     }
@@ -456,36 +403,15 @@ impl Steps<'_> {
         }
         Ok(())
     }
-
-    /// Applies a change to the catalog. If the target cannot create a ghost table, the ghost table is removed from the catalog.
-    /// That stops the job only if the ghost table later replaces the original table.
-    async fn note(&mut self, change: &CatalogChange) -> Result<(), Error> {
-        let definition = match change {
-            CatalogChange::GhostCreated { ghost, like, .. } => ignore_refusal(self.create_in_shadow(ghost, like.as_ref()).await)?,
-            CatalogChange::GhostAltered { ghost } if let Some(before) = self.at.outcome.catalog().ghost(ghost) => {
-                let mut shadows = Shadows::acquire(self.session, &self.at.meta).await?;
-                let after = shadows.after(&before.definition, &self.at.ddl).await;
-                shadows.abort(ghost).await?;
-                ignore_refusal(after)?
-            }
-            _ => None,
-        };
-        if let (None, Some(ghost)) = (
-            &definition,
-            self.at.ddl.defined_table().filter(|_| self.at.ddl.steps.len() == 1),
-        ) {
-            warn!(%ghost, "the target rejected the definition of a ghost table; the original table will be copied again");
-        }
-        self.at.outcome.note(change, &self.at.ddl, definition);
-        Ok(())
-    }
 }
 
-/// Warns about generated columns that depend on the time zone. `peer check` gives the same warning for a job's initial tables.
-fn warn_zoned_columns(table: &TableSchema) {
+/// Warns about generated columns that the target treats differently. `peer check` gives the same warnings for a job's initial tables.
+fn warn_generated_columns(table: &TableSchema) {
+    for column in &table.state.plain_columns {
+        warn!(table = %table.target_name(), column, "a generated column is an ordinary column on the target, which the job fills (PEER2050)");
+    }
     let table = table.on_target();
-    let zoned = definition::dependent_expressions(&table.create_sql, &create::zoned_columns(&table.columns));
-    for column in zoned.iter().filter(|found| !found.is_check) {
+    for column in table.definition.zoned_columns() {
         warn!(table = %table.name, column = %column.name, "a generated column depends on the time zone, and may differ on the target (PEER2046)");
     }
 }
@@ -498,24 +424,26 @@ async fn replace_foreign_key(
     at: &DdlContext,
     table: &TableName,
     name: &str,
-    new: Option<&str>,
+    new: Option<&ForeignKey>,
 ) -> Result<(), Error> {
     let temporary = format!("peer_{:016x}", hash64(&[table.table.as_bytes(), name.as_bytes()]));
     for (from, to) in [(name, temporary.as_str()), (temporary.as_str(), name)] {
-        let found = inspect::create_sql(session, table).await?.unwrap_or_default();
-        if definition::foreign_keys(&found)
-            .iter()
-            .any(|(other, key)| *other == from && (from != name || Some(*key) != new))
-        {
-            let add = new
-                .map(|key| format!(", ADD CONSTRAINT {} {key}", quote::identifier(to)))
-                .unwrap_or_default();
+        let found = inspect::definition(session, table).await?.unwrap_or_default();
+        let is_due = |own: &ForeignKey| own.name == from && (from != name || !new.is_some_and(|new| new.is_equivalent(own)));
+        if found.foreign_keys.iter().any(is_due) {
+            let new = new.map(|key| ForeignKey {
+                name: to.into(),
+                parent: at.referenced_name(&key.parent),
+                ..key.clone()
+            });
+            let add = new.as_ref().map(|key| format!(", ADD {}", key.sql(""))).unwrap_or_default();
             let sql = format!(
                 "ALTER TABLE {} DROP FOREIGN KEY {}{add}",
                 quote::table(table),
                 quote::identifier(from)
             );
-            ddl_session::statement(session, &at.with_staged_parents(sql)).await?;
+            let tables: Vec<&TableName> = new.iter().map(|key| &key.parent).chain([table]).collect();
+            ddl_session::statement(session, &sql, &tables).await?;
         }
     }
     Ok(())

@@ -12,8 +12,12 @@ use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::redactable;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::safety::unportable_columns;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::translate::for_target;
 use crate::core::scope::protected_schemas::shadow_schema;
-use crate::core::table::definition;
+use crate::core::sql::name::is_same_name;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::suggested_fix;
@@ -24,7 +28,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::dry_run::{DryRunResult, RejectedTable, dry_run};
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::tables::create::zoned_columns;
 
 /// Time allowed for creating tables. Dropping them takes about as long, and the whole check of the target may take 12 s
 /// (`actors::requests::check`).
@@ -43,6 +46,7 @@ pub(super) async fn check(
     let mut findings = Vec::new();
     findings.extend(check_time_zones(&source.tables));
     let present = existing_tables(session, &source.tables).await?;
+    findings.extend(check_translations(&source.tables, &present, session.flavor().server()));
     let missing: Vec<&TableFacts> = source
         .tables
         .iter()
@@ -144,7 +148,7 @@ fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
 /// that checked the source.
 fn schema_of(table: &TableFacts) -> Option<TableSchema> {
     Some(TableSchema {
-        create_sql: table.definition.clone()?,
+        definition: table.definition.clone()?.into(),
         schema_collation: table.schema_collation.clone(),
         ..TableSchema::new(table.target.clone(), table.columns.clone(), 0)
     })
@@ -167,10 +171,7 @@ async fn existing_tables(session: &mut Session, tables: &[TableFacts]) -> Result
 
 /// The parents of a table's foreign keys, on the target.
 fn parents(table: &TableFacts) -> impl Iterator<Item = TableName> + '_ {
-    let found = table.definition.as_deref().map(definition::parents).unwrap_or_default();
-    found
-        .into_iter()
-        .map(|(schema, parent)| TableName::new(schema.unwrap_or_else(|| table.target.schema.clone()), parent))
+    table.definition.iter().flat_map(TableDefinition::parents).cloned()
 }
 
 /// Checks the privileges on the job's target schemas, because creating the trial tables tests only the privileges on the scratch
@@ -210,40 +211,30 @@ fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
     create.into_iter().chain(references).collect()
 }
 
-/// Checks for constraint names that are already taken. Foreign key and CHECK constraint names are unique per schema, and a
-/// renamed table keeps its constraint names.
+/// Checks for foreign key names that are already taken. They are unique per schema, and a renamed table keeps those that a user chose.
 async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let schemas: BTreeSet<&str> = missing.iter().map(|table| table.target.schema.as_str()).collect();
     for schema in schemas {
         let sql = format!(
-            "SELECT CONSTRAINT_NAME, TABLE_NAME, CONSTRAINT_TYPE FROM information_schema.TABLE_CONSTRAINTS \
-             WHERE CONSTRAINT_SCHEMA = {} AND CONSTRAINT_TYPE IN ('FOREIGN KEY'{})",
-            quote::text(schema),
-            if session.flavor().has_schema_wide_checks() {
-                ", 'CHECK'"
-            } else {
-                ""
-            }
+            "SELECT CONSTRAINT_NAME, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS \
+             WHERE CONSTRAINT_SCHEMA = {} AND CONSTRAINT_TYPE = 'FOREIGN KEY'",
+            quote::text(schema)
         );
-        let taken = session.rows::<(String, String, String)>(sql).await?;
-        for table in missing
-            .iter()
-            .filter(|table| table.target.schema == schema && !taken.is_empty())
-        {
-            let names = table.definition.as_deref().map(definition::constraints).unwrap_or_default();
-            for (name, other, kind) in taken
+        let taken = session.rows::<(String, String)>(sql).await?;
+        for table in missing.iter().filter(|table| table.target.schema == schema) {
+            let keys = || table.definition.iter().flat_map(|definition| &definition.foreign_keys);
+            for (name, other) in taken
                 .iter()
-                .filter(|(name, ..)| names.iter().any(|own| own.to_lowercase() == name.to_lowercase()))
+                .filter(|(name, _)| keys().any(|key| is_same_name(&key.name, name)))
             {
-                let word = if kind == "CHECK" { "CHECK" } else { "FOREIGN KEY" };
                 findings.push(Finding::fail(
                     ErrorCode::ConstraintNameTaken,
                     format!("constraint `{name}` of {}", table.target),
                     format!("table {schema}.{other} on the target has a constraint with the same name"),
                     "a name that is unique in the schema",
                     format!(
-                        "ALTER TABLE {} DROP {word} {}; -- or drop that table, if it is an old copy",
+                        "ALTER TABLE {} DROP FOREIGN KEY {}; -- or drop that table, if it is an old copy",
                         quote::qualified(schema, other),
                         quote::identifier(name)
                     ),
@@ -254,8 +245,43 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
     Ok(findings)
 }
 
+/// Warns about what applications would find changed in the tables on a server of another family or version.
+fn check_translations(tables: &[TableFacts], present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Finding> {
+    let mut changes = Vec::new();
+    let mut collations = BTreeSet::new();
+    for (name, definition) in tables
+        .iter()
+        .filter_map(|table| Some((&table.target, table.definition.as_ref()?)))
+    {
+        let plain = unportable_columns(definition, server)
+            .into_iter()
+            .filter(|_| !present.contains(name));
+        let plain = plain.map(|column| format!("the generated column `{column}` is an ordinary column, which the job fills"));
+        changes.extend(
+            plain
+                .chain(for_target(definition, &name.table, server).notes)
+                .map(|note| format!("in {name}, {note}")),
+        );
+        let used = definition.columns.iter().filter_map(|column| column.collation.as_ref());
+        collations.extend(
+            used.filter(|own| own.nearest_on(server) != **own)
+                .map(|own| format!("{own} becomes {}", own.nearest_on(server))),
+        );
+    }
+    changes.extend(collations);
+    (!changes.is_empty()).then(|| {
+        Finding::warn(
+            ErrorCode::DefinitionTranslated,
+            format!("definitions on {server}"),
+            list(&changes),
+            "the source's definitions. The rows are the same, but applications may notice these changes after a switch",
+            "before you switch applications to the target, review these tables there, and alter them as needed",
+        )
+    })
+}
+
 /// Warns about expressions that depend on the time zone. The text of a TIMESTAMP depends on the session's time zone, and the job
-/// writes in UTC. A CHECK constraint may therefore reject a row on the target (`tables::zoned_checks`), and generated values may
+/// writes in UTC. A CHECK constraint may therefore reject a row on the target (`tables::doubtful_checks`), and generated values may
 /// differ.
 fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
     let mut checks = Vec::new();
@@ -263,20 +289,25 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
     let mut enforced = Vec::new();
     let mut plain = Vec::new();
     for table in tables {
-        let definition = table.definition.as_deref().unwrap_or_default();
-        for one in definition::dependent_expressions(definition, &zoned_columns(&table.columns)) {
-            if one.is_check {
-                checks.push(format!("`{}` of {}", one.name, table.target));
-                let table = quote::table(&table.target);
-                let check = quote::identifier(&one.name);
-                enforced.push(format!("ALTER TABLE {table} ALTER CHECK {check} ENFORCED"));
-            } else {
-                columns.push(format!("`{}` of {}", one.name, table.target));
-                plain.push(format!(
-                    "to = {{ plain_columns = [\"{}\"] }} in the [[tables]] entry of {}",
-                    one.name, table.source
-                ));
-            }
+        let Some(definition) = &table.definition else { continue };
+        for check in definition
+            .checks
+            .iter()
+            .filter(|check| definition.is_zoned(&check.expression))
+        {
+            checks.push(format!("`{}` of {}", check.name, table.target));
+            enforced.push(format!(
+                "ALTER TABLE {} ALTER CHECK {} ENFORCED",
+                quote::table(&table.target),
+                quote::identifier(&check.name)
+            ));
+        }
+        for column in definition.zoned_columns() {
+            columns.push(format!("`{}` of {}", column.name, table.target));
+            plain.push(format!(
+                "to = {{ plain_columns = [\"{}\"] }} in the [[tables]] entry of {}",
+                column.name, table.source
+            ));
         }
     }
     let mut findings = Vec::new();

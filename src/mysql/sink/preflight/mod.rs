@@ -131,7 +131,6 @@ async fn check_target_basics(
         let inside: Vec<&TableName> = tables.iter().copied().filter(|table| table.schema == *schema).collect();
         findings.push(access::check_schema_grants(&grants, schema, &inside, spec));
     }
-    findings.push(access::check_shadow_grants(&grants, spec));
     Ok(grants)
 }
 

@@ -9,9 +9,12 @@ use crate::core::check::report::{CheckRequest, SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
+use crate::core::sql::name::has_name;
 use crate::core::table::compatibility;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::GENERATE_OR_OMIT;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{inconclusive, refused};
 use crate::mysql::preflight::other_jobs;
@@ -21,6 +24,7 @@ use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::require_innodb;
+use crate::mysql::source::chunks::generated_values::is_computable;
 use crate::mysql::suggested_sql::rename_to_backup;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
@@ -47,6 +51,11 @@ pub(super) async fn check(
     let mut readable = inspect::readable(session, &names).await?;
     for table in &source.tables {
         let name = &table.target;
+        if spec.source.start != StartPoint::SnapshotOnly {
+            let kept = readable.get(name).filter(|_| sink.existing_table != ExistingTable::Drop);
+            let expected = expected_table(table, kept.map_or(&[], |kept| &kept.columns), session.flavor());
+            findings.extend(check_generated_values(&expected, source));
+        }
         if !found.contains_key(name) {
             let object = format!("table {name} on the target");
             findings.push(Finding::ok(ErrorCode::TargetTable, object, "does not exist, will be created"));
@@ -96,7 +105,7 @@ async fn check_table(
     let needed = inspect::required_columns(session, name).await?;
     let different = schemas
         .first()
-        .map(|schema| differences(table, schema, &needed))
+        .map(|schema| differences(table, schema, &needed, session.flavor()))
         .unwrap_or_default();
     if existing == Some(ExistingTable::Drop) {
         return data_loss_warning(
@@ -205,9 +214,33 @@ fn is_shared(own: &[JobTableInfo], begun: &BTreeSet<String>, writers: &[Overlapp
     own.iter().any(|own| is_merged(own) || has_rows_there(own)) || writers.iter().any(writes)
 }
 
+/// Returns the table with the plain columns that the job will choose, given the columns that the target already has.
+fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> TableSchema {
+    let mut table = wanted.on_target();
+    table.choose_plain_columns(flavor.server());
+    table.keep_generated(existing);
+    table
+}
+
+/// Checks that the source logs the generated values that the target does not compute.
+fn check_generated_values(table: &TableSchema, source: &SourceFacts) -> Option<Finding> {
+    let is_lacking = |at: &usize| has_name(&table.state.plain_columns, &table.columns[*at].name) && !is_computable(table, *at);
+    let column = &table.columns[(0..table.columns.len()).find(is_lacking)?].name;
+    let flavor = Flavor::new(&source.server.version).filter(|flavor| flavor.omits_generated_in_updates())?;
+    Some(Finding::fail(
+        ErrorCode::PlainColumnsNeedFullRows,
+        format!("generated column `{column}` of {}", table.name),
+        format!("an expression that the target may compute differently, and {flavor} does not log its value in an UPDATE"),
+        "a column that the target computes, or whose values are in the binary log",
+        GENERATE_OR_OMIT,
+    ))
+}
+
 /// Returns how the table differs from the source table.
-fn differences(wanted: &TableFacts, found: &TableSchema, needed: &[String]) -> Vec<String> {
-    let mut mismatches = compatibility::column_differences(&wanted.columns, &found.columns, needed);
+fn differences(wanted: &TableFacts, found: &TableSchema, needed: &[String], flavor: Flavor) -> Vec<String> {
+    let table = expected_table(wanted, &found.columns, flavor);
+    let columns = &table.on_target().columns;
+    let mut mismatches = compatibility::column_differences(&flavor.stored_columns(columns), &found.columns, needed);
     if mismatches.is_empty() && wanted.has_key && found.key.is_none() {
         mismatches.push("no primary key".to_owned());
     }

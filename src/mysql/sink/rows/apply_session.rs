@@ -32,12 +32,14 @@ const EMPTY_ROWS: u64 = 50_000;
 /// progress. The `sql_mode` is strict, but accepts zero dates and dates such as `2020-02-31`, which a source may contain. It also
 /// stores an explicit 0 in an `AUTO_INCREMENT` column unchanged. `CLIENT_FOUND_ROWS` is off, because an update that changes
 /// nothing must report 0 affected rows. The range optimizer settings ensure that a DELETE of 1,000 keys still uses the index. The
-/// 5 s timeouts make the server end the transaction and release its locks if the job's owner is frozen or gone.
-const APPLY_SETTINGS: [&str; 14] = [
+/// 5 s timeouts make the server end the transaction and release its locks if the job's owner is frozen or gone. MariaDB's
+/// CHECK constraints are off, because a source may hold rows that violate them.
+const APPLY_SETTINGS: [&str; 15] = [
     "innodb_lock_wait_timeout = 2",
     "lock_wait_timeout = 10",
     "autocommit = 0",
     "foreign_key_checks = 0",
+    "check_constraint_checks = 0",
     "unique_checks = 1",
     "time_zone = '+00:00'",
     "explicit_defaults_for_timestamp = ON",

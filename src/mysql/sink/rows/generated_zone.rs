@@ -12,11 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Row};
-use crate::core::table::definition::{definition_lines, dependent_expressions, quoted};
+use crate::core::schema::index::Index;
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
-use crate::mysql::sink::tables::create::zoned_columns;
 
 pub(crate) const COMPARISON: &str = "comparison of generated columns";
 const BACK_TO_UTC: &str = "SET SESSION time_zone = '+00:00'";
@@ -39,22 +38,19 @@ impl GeneratedZone {
     /// it, because that column's index entries can be found only in the time zone in which they were written.
     pub(crate) fn new(table: &GroupTable) -> Option<Self> {
         let schema = &table.schema;
-        let lines = definition_lines(&schema.create_sql);
-        let is_listed = |name: &str, kind: &str| {
-            let mut keys = lines.iter().filter(|line| !line.starts_with("  `"));
-            keys.any(|line| line.contains(kind) && line.contains(&quoted(name)))
-        };
         let mut columns = Vec::new();
         let mut is_in_key = false;
-        for found in dependent_expressions(&schema.create_sql, &zoned_columns(&schema.columns)) {
-            let head = format!("  {} ", quoted(&found.name));
-            match lines.iter().find(|line| !found.is_check && line.starts_with(&head)) {
-                Some(line) if line.contains(") STORED") => {
-                    columns.extend(schema.columns.iter().position(|column| column.name == found.name));
-                    is_in_key |= is_listed(&found.name, "UNIQUE KEY ") || is_listed(&found.name, "PRIMARY KEY ");
-                }
-                Some(_) if is_listed(&found.name, "KEY ") => return None,
-                _ => {}
+        for column in schema.definition.zoned_columns() {
+            let mut indexes = schema
+                .definition
+                .indexes
+                .iter()
+                .filter(|index| index.columns().any(|name| name == column.name));
+            if column.is_stored() {
+                columns.extend(schema.columns.iter().position(|own| own.name == column.name));
+                is_in_key |= indexes.any(Index::is_unique);
+            } else if indexes.next().is_some() {
+                return None;
             }
         }
         (!columns.is_empty()).then(|| Self {

@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 
+use crate::core::json::stored_text;
 use crate::core::row::value::{DateTimeValue, Value, ValueError};
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::mysql::flavor::Flavor;
@@ -73,6 +74,10 @@ pub(super) fn push_exact_match(
         | ColumnKind::Geometry => {
             let _ = write!(sql, "CAST({quoted_name} AS BINARY) <=> ");
             push_hex(sql, bytes);
+        }
+        ColumnKind::Json if !flavor.has_json_type() => {
+            let _ = write!(sql, "CAST({quoted_name} AS BINARY) <=> ");
+            push_hex(sql, stored_text::of(bytes)?.as_bytes());
         }
         ColumnKind::Json => json_literal::push_exact_match(sql, quoted_name, bytes, flavor)?,
         kind => {

@@ -2,7 +2,7 @@
 //!
 //! Used by `chunk_rows` if the server allows it. The text is read as bytes (`CHARACTER SET binary`), so strings arrive unchanged
 //! in any character set. A table uses INSERT instead if it has a column whose text the server could misread (ENUM by label or
-//! number, JSON, BIT, floats). With LOCAL the server continues after a rejected row, so the caller must check the row and warning
+//! number, binary JSON, BIT, floats). With LOCAL the server continues after a rejected row, so the caller must check the row and warning
 //! counts.
 
 use std::io::Write as _;
@@ -37,7 +37,12 @@ pub(crate) struct LoadResult {
 /// Returns the LOAD DATA statement for a table; `None` if the server could misread the text form of one of its columns.
 pub(crate) fn statement(table: &TableSql) -> Option<String> {
     let columns = &table.table().schema.columns;
-    if table.written().is_empty() || !table.written().iter().all(|at| is_exact(&columns[*at].kind)) {
+    if table.written().is_empty()
+        || !table
+            .written()
+            .iter()
+            .all(|at| is_exact(&columns[*at].kind) || table.is_json_text(*at))
+    {
         return None;
     }
     let names: Vec<&str> = table.written().iter().map(|at| table.quoted_column(*at)).collect();
@@ -111,6 +116,10 @@ fn push(text: &mut Vec<u8>, column: &Column, raw: Option<&[u8]>) -> Result<(), V
         }
         Value::Bytes(bytes) => {
             push_escaped(text, &bytes);
+            Ok(())
+        }
+        Value::Json(document) => {
+            push_escaped(text, document.as_bytes());
             Ok(())
         }
         Value::Int(value) => write!(text, "{value}"),

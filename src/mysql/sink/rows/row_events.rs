@@ -21,8 +21,8 @@ use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
-use crate::core::table::definition::{definition_lines, has_generated_constant, quoted};
-use crate::core::table::mapping::is_same;
+use crate::core::schema::index::Index;
+use crate::core::sql::name::is_same_name;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::generated_zone::GeneratedZone;
@@ -123,7 +123,7 @@ impl RowEvents {
     pub(crate) fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
         let schema = &sql.table().schema;
         let wanted = &schema.columns;
-        let ordinal = |column: &Column| wanted.iter().position(|other| is_same(&other.name, &column.name));
+        let ordinal = |column: &Column| wanted.iter().position(|other| is_same_name(&other.name, &column.name));
         let ordinals: Vec<Option<usize>> = found.iter().map(ordinal).collect();
         if !ordinals.iter().flatten().copied().eq(0..wanted.len()) {
             return None;
@@ -144,8 +144,12 @@ impl RowEvents {
             return None;
         }
         let is_set = |at: usize| gives_generated || !wanted[at].is_generated;
-        let names: Vec<&str> = wanted.iter().map(|column| column.name.as_str()).collect();
-        let usage = if has_generated && has_generated_constant(&schema.create_sql, &names) {
+        let mut generated = schema
+            .definition
+            .columns
+            .iter()
+            .filter_map(|column| column.generated.as_ref());
+        let usage = if has_generated && generated.any(|own| own.expression.columns().next().is_none()) {
             Usage::Cascades
         } else if found == wanted.as_slice() {
             Usage::Preferred
@@ -154,7 +158,7 @@ impl RowEvents {
         } else {
             Usage::Cascades
         };
-        let has_functional_index = definition_lines(&schema.create_sql).into_iter().any(is_functional_index);
+        let has_functional_index = schema.definition.indexes.iter().any(Index::is_functional);
         // An index entry can only be found in the time zone in which it was written.
         let may_change_zone = has_generated && !has_functional_index && usage > Usage::Cascades;
         Some(Self {
@@ -393,10 +397,6 @@ impl RowEvents {
     }
 }
 
-fn is_functional_index(line: &str) -> bool {
-    (line.starts_with("  KEY ") || line.starts_with("  UNIQUE KEY ")) && (line.contains(" ((") || line.contains(",("))
-}
-
 /// Puts rows into events and events into statements.
 struct EventPacker<'a> {
     of: &'a RowEvents,
@@ -561,7 +561,10 @@ fn table_map(table: &TableSchema, columns: &[Column]) -> Option<Vec<u8>> {
     map.extend_from_slice(&bitmap(types.len(), |at| columns[at].is_nullable));
     let mut dimensions = Vec::new();
     for column in columns.iter().filter(|column| column.kind == ColumnKind::Vector) {
-        push_packed(&mut dimensions, vector_dimension(&table.create_sql, &column.name)?);
+        push_packed(
+            &mut dimensions,
+            *table.definition.column(&column.name)?.data_type.arguments().first()? as usize,
+        );
     }
     if !dimensions.is_empty() {
         map.push(VECTOR_DIMENSIONS);
@@ -569,12 +572,6 @@ fn table_map(table: &TableSchema, columns: &[Column]) -> Option<Vec<u8>> {
         map.extend_from_slice(&dimensions);
     }
     Some(map)
-}
-
-fn vector_dimension(create_sql: &str, column: &str) -> Option<usize> {
-    let head = format!("  {} vector(", quoted(column));
-    let rest = create_sql.lines().find_map(|line| line.strip_prefix(&head))?;
-    rest.split_once(')')?.0.parse::<u16>().ok().map(usize::from)
 }
 
 /// Appends a column count or metadata length as a length-encoded integer.

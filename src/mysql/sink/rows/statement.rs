@@ -11,7 +11,9 @@ use std::sync::Arc;
 use crate::core::apply::conflict::RowCheck;
 use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
+use crate::core::json::stored_text;
 use crate::core::row::change::Row;
+use crate::core::row::value::ValueError;
 use crate::core::table::schema::{ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -159,13 +161,24 @@ impl TableSql {
         self.flavor
     }
 
+    /// Whether this is a JSON column that the server stores as text.
+    pub(super) fn is_json_text(&self, at: usize) -> bool {
+        self.table.layout.is_json(at) && !self.flavor.has_json_type()
+    }
+
+    /// Appends the literal for a value of a column.
+    fn push_literal(&self, sql: &mut String, at: usize, raw: Option<&[u8]>) -> Result<(), ValueError> {
+        match raw {
+            Some(raw) if self.is_json_text(at) => {
+                literal::push_text(sql, Some("utf8mb4"), stored_text::of(raw)?.as_bytes());
+                Ok(())
+            }
+            _ => literal::push(sql, &self.table.schema.columns[at], raw),
+        }
+    }
+
     /// Appends a condition that holds for exactly this value of a column.
-    pub(super) fn push_exact_match(
-        &self,
-        sql: &mut String,
-        at: usize,
-        raw: Option<&[u8]>,
-    ) -> Result<(), crate::core::row::value::ValueError> {
+    pub(super) fn push_exact_match(&self, sql: &mut String, at: usize, raw: Option<&[u8]>) -> Result<(), ValueError> {
         literal::push_exact_match(sql, &self.table.schema.columns[at], &self.quoted[at], raw, self.flavor)
     }
 
@@ -342,6 +355,7 @@ impl TableSql {
         let new = self.split(after)?;
         let (json, others): (Vec<usize>, Vec<usize>) = self.written.iter().partition(|at| self.table.layout.is_json(**at));
         let may_be_equal = |at: &usize| match (old[*at], new[*at]) {
+            (Some(old), Some(new)) if self.is_json_text(*at) => stored_text::of(old) == stored_text::of(new),
             (Some(old), Some(new)) => old == new || json_literal::may_be_equal(old, new),
             (old, new) => old == new,
         };
@@ -452,9 +466,7 @@ impl TableSql {
     pub(crate) fn tuple(&self, row: &Row, columns: &[usize]) -> Result<String, Error> {
         let mut sql = String::with_capacity(row.0.len() * 2 + 16);
         sql.push('(');
-        self.write_columns(row, columns, ",", &mut sql, |sql, at, raw| {
-            literal::push(sql, &self.table.schema.columns[at], raw)
-        })?;
+        self.write_columns(row, columns, ",", &mut sql, |sql, at, raw| self.push_literal(sql, at, raw))?;
         sql.push(')');
         Ok(sql)
     }
@@ -464,7 +476,7 @@ impl TableSql {
         self.write_columns(row, &self.written, ", ", &mut sql, |sql, at, raw| {
             sql.push_str(&self.quoted[at]);
             sql.push_str(" = ");
-            literal::push(sql, &self.table.schema.columns[at], raw)
+            self.push_literal(sql, at, raw)
         })?;
         Ok(sql)
     }
@@ -529,7 +541,7 @@ impl TableSql {
         columns: &[usize],
         separator: &str,
         sql: &mut String,
-        mut write: impl FnMut(&mut String, usize, Option<&[u8]>) -> Result<(), crate::core::row::value::ValueError>,
+        mut write: impl FnMut(&mut String, usize, Option<&[u8]>) -> Result<(), ValueError>,
     ) -> Result<(), Error> {
         let values = self.split(row)?;
         for (number, at) in columns.iter().enumerate() {

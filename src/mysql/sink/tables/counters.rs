@@ -6,10 +6,10 @@
 
 use tracing::{info, warn};
 
-use crate::core::row::auto_increment::next_value;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 
 /// Number of attempts to lock the table. Each attempt waits only one second, because other users of the target queue behind the
@@ -43,8 +43,10 @@ pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -
 /// Like `raise`, but makes one attempt, which fails if the lock wait times out.
 pub(crate) async fn raise_once(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
     let name = quote::table(table);
-    let found = session.first::<(String, String)>(format!("SHOW CREATE TABLE {name}")).await?;
-    if found.is_none_or(|(_, sql)| next_value(&sql).unwrap_or(1) < next) {
+    if inspect::definition(session, table)
+        .await?
+        .is_none_or(|found| found.counter.unwrap_or(1) < next)
+    {
         session.execute(format!("ALTER TABLE {name} AUTO_INCREMENT = {next}")).await?;
         info!(%table, next, "AUTO_INCREMENT counter set to the source's value");
     }

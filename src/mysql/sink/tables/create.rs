@@ -8,12 +8,14 @@ use tracing::warn;
 
 use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
-use crate::core::row::auto_increment::{next_value, with_next_value};
+use crate::core::redactable::Redactable;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::translate::for_target;
 use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::table::definition::{self, without_counter};
+use crate::core::table::compatibility;
 use crate::core::table::mapping::staging_name;
-use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
-use crate::core::table::{compatibility, reshape};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
@@ -25,6 +27,9 @@ use crate::mysql::{preflight, quote};
 /// Error code when the account has no schema-level privilege.
 const SCHEMA_DENIED: u16 = 1044;
 
+/// Error code when another table in the schema has a check of the same name, which MariaDB allows and MySQL does not.
+pub(crate) const CHECK_NAME_TAKEN: u16 = 3822;
+
 /// The required contents of a target table before the job starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -32,6 +37,8 @@ pub(crate) enum Content {
     Empty,
     /// The table may have any rows, because it is not copied or because other writers share it.
     Any,
+    /// Like `Any`. An operator has also accepted that the table lacks the features for which the target has no equivalent.
+    Accepted,
 }
 
 /// Ensures that the table exists, with the source's columns and the required content. Returns whether the table was created.
@@ -44,6 +51,9 @@ pub(crate) async fn ensure(
 ) -> Result<bool, Error> {
     let name = &table.name;
     if !table_exists(session, name).await? {
+        if content != Content::Accepted {
+            require_features(table, session.flavor().server())?;
+        }
         ensure_schema(session, &name.schema, table.schema_collation.as_deref())
             .await
             .map_err(|error| error.with_table(name))?;
@@ -56,7 +66,7 @@ pub(crate) async fn ensure(
     if content == Content::Empty {
         require_empty(session, name).await?;
     }
-    if let Some(next) = next_value(&table.create_sql) {
+    if let Some(next) = table.definition.counter {
         counters::raise(session, name, next).await?;
     }
     Ok(false)
@@ -99,37 +109,50 @@ pub(crate) async fn create_table(session: &mut Session, table: &TableSchema, pre
     // definition.
     let staged =
         |parent: &TableName| Some(staging_name(parent)).filter(|staging| present.iter().any(|table| table.name == *staging));
-    let table = &reshape::moved(table, &table.name, |parent| staged(parent).unwrap_or_else(|| parent.clone()));
-    let sql = statement(table)?;
+    let mut definition = translated(table, session.flavor().server());
+    definition.map_parents(|parent| Some(staged(parent).unwrap_or_else(|| parent.clone())));
     let making = async {
         use_schema(session, &table.name.schema).await?;
-        match ddl_session::statement(session, sql.as_bytes()).await {
-            Err(refusal) => foreign_charsets::retry_create(session, table, present, refusal).await,
+        match run_create(session, &table.name, &definition).await {
+            Err(refusal) if refusal.server_code() == Some(CHECK_NAME_TAKEN) => {
+                definition.prefix_checks(&table.name.table);
+                run_create(session, &table.name, &definition).await
+            }
+            Err(refusal) => foreign_charsets::retry_create(session, &table.name, &definition, present, refusal).await,
             Ok(()) => Ok(()),
         }
     };
     making.await.map_err(|error| error.with_table(&table.name))
 }
 
+pub(super) async fn run_create(session: &mut Session, name: &TableName, definition: &TableDefinition) -> Result<(), Error> {
+    let tables: Vec<&TableName> = definition.references().chain([name]).collect();
+    ddl_session::statement(session, &definition.create_statement(name), &tables).await
+}
+
+/// Returns the definition that a target table has on this server. `table` is the result of `TableSchema::on_target`.
+pub(crate) fn translated(table: &TableSchema, server: ServerVersion) -> TableDefinition {
+    for_target(&table.definition, &table.name.table, server).table
+}
+
+/// Fails if the table has a feature for which the server has no equivalent.
+pub(crate) fn require_features(table: &TableSchema, server: ServerVersion) -> Result<(), Error> {
+    let missing = for_target(&table.definition, &table.name.table, server).missing;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: format!("table {} on the target", table.name),
+        found: Redactable::sensitive(format!("{server} has no equivalent of {}", missing.join(", or of "))),
+        expected: "a definition that the target can express".into(),
+        fix: "create the table on the target yourself without this feature, remove the feature on the source, or exclude the table from the job".into(),
+    })
+}
+
 /// Sets the session's default schema. A server that lacks a built-in function looks for a stored function of that name in the
 /// default schema. Without a default schema, the error would only say that no schema is selected.
 pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
-}
-
-/// Returns the `CREATE TABLE` statement for a target table, with the source's `AUTO_INCREMENT` counter.
-pub(crate) fn statement(table: &TableSchema) -> Result<String, Error> {
-    let sql = create_statement(table, &table.name)?;
-    Ok(match next_value(&table.create_sql) {
-        Some(next) => with_next_value(&sql, next),
-        None => sql,
-    })
-}
-
-/// Columns whose text depends on the time zone of the session.
-pub(crate) fn zoned_columns(columns: &[Column]) -> Vec<&str> {
-    let is_zoned = |column: &&Column| matches!(column.kind, ColumnKind::Timestamp { .. });
-    columns.iter().filter(is_zoned).map(|column| column.name.as_str()).collect()
 }
 
 /// Checks that the target has the foreign keys whose cascades the source does not log. The target's storage engine needs these
@@ -139,14 +162,16 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
         return Ok(());
     }
     let name = &table.name;
-    let found = inspect::create_sql(session, name).await?.unwrap_or_default();
-    let found = definition::cascading_keys(&found);
-    let Some((constraint, key)) = definition::cascading_keys(&table.create_sql)
-        .into_iter()
-        .find(|(_, key)| !found.iter().any(|(_, other)| other == key))
+    let found = inspect::definition(session, name).await?.unwrap_or_default();
+    let Some(key) = table
+        .definition
+        .cascading_keys()
+        .find(|key| !found.cascading_keys().any(|other| other.is_equivalent(key)))
     else {
         return Ok(());
     };
+    let constraint = &key.name;
+    let key = key.body_sql(&name.schema);
     Err(Error::Unsuitable {
         object: format!("table {name} on the target"),
         found: format!(
@@ -219,7 +244,7 @@ pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableN
         session.execute(sql).await?;
         names.push(marker);
     }
-    match ddl_session::statement(session, format!("DROP TABLE IF EXISTS {}", names.join(", ")).as_bytes()).await {
+    match ddl_session::statement(session, &format!("DROP TABLE IF EXISTS {}", names.join(", ")), &[name]).await {
         // The schema is gone, and the table with it.
         Err(error) if error.server_code() == Some(1049) => Ok(()),
         other => other,
@@ -267,25 +292,6 @@ pub(crate) async fn set_collation(session: &mut Session, schema: &str, collation
     }
 }
 
-/// Returns the source's `SHOW CREATE TABLE` under another name, as InnoDB, without the AUTO_INCREMENT counter.
-pub(crate) fn create_statement(table: &TableSchema, name: &TableName) -> Result<String, Error> {
-    let head = format!("CREATE TABLE {}", quote::identifier(&table.name.table));
-    let Some(body) = table.create_sql.strip_prefix(&head) else {
-        return Err(Error::Unsuitable {
-            object: format!("table {} on the source", table.name),
-            found: format!(
-                "a definition that begins `{}`",
-                table.create_sql.chars().take(60).collect::<String>()
-            )
-            .into(),
-            expected: format!("`{head} (…`"),
-            fix: "this is a bug: report it with the definition".into(),
-        });
-    };
-    let sql = format!("CREATE TABLE {}{}", quote::table(name), without_counter(body));
-    Ok(definition::as_innodb(&sql))
-}
-
 async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
     let mismatches = differences(session, table).await?;
     if mismatches.is_empty() {
@@ -305,7 +311,8 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
     inspect::show_hidden_keys(session).await?;
     let found = inspect::columns(session, name).await?;
     let needed = inspect::required_columns(session, name).await?;
-    let mut mismatches = compatibility::column_differences(&table.columns, &found, &needed);
+    let wanted = session.flavor().stored_columns(&table.columns);
+    let mut mismatches = compatibility::column_differences(&wanted, &found, &needed);
     if let Some(key) = &table.key {
         let sql = format!(
             "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \

@@ -2,15 +2,13 @@
 //! a time.
 //!
 //! `owner` and `ddl::run` use it. The fence cannot stop a running DDL statement, so a newer owner kills the session. Acquiring
-//! the job's user lock then proves that no session of an older owner is still running. The session is configured to parse the
-//! statement in the same way as the original session on the source.
+//! the job's user lock then proves that no session of an older owner is still running. Every statement is
+//! printed by `peer` itself, and may name only tables in the schemas that the session's credentials allow.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::ddl::confinement;
-use crate::core::ddl::interpreter::collation_name;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
@@ -19,16 +17,16 @@ use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::DdlSession;
+use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
-use crate::mysql::flavor::{Flavor, UTF8MB4_GENERAL_CI};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session;
 
-/// The session settings for peer's own statements. They include everything that `apply_source_settings` sets, so that no setting leaks
+/// The session settings for peer's own statements. They include everything that `run_as` sets, so that no setting leaks
 /// from one statement to the next.
-const OWN_SETTINGS: [&str; 16] = [
+const OWN_SETTINGS: [&str; 13] = [
     "sql_quote_show_create = ON",
     "autocommit = 1",
     "foreign_key_checks = 0",
@@ -41,18 +39,13 @@ const OWN_SETTINGS: [&str; 16] = [
     "lc_time_names = 'en_US'",
     "auto_increment_increment = 1",
     "auto_increment_offset = 1",
-    "collation_server = DEFAULT",
-    "default_storage_engine = InnoDB",
-    "default_collation_for_utf8mb4 = DEFAULT",
-    "character_set_collations = ''",
+    "check_constraint_checks = 0",
 ];
 /// A non-strict `sql_mode`, because strict mode refuses duplicate ENUM labels and some defaults.
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 /// Variables that make a server reject, extend or hide parts of a table definition. Each is paired with the value that disables
 /// this behaviour, because the source has already accepted the definition. Older servers lack some of these variables.
-const RELAXED_SETTINGS: [(&str, &str); 6] = [
-    // Otherwise MariaDB 11 gives a character set without a `COLLATE` clause a different collation than the source did.
-    ("character_set_collations", "''"),
+const RELAXED_SETTINGS: [(&str, &str); 5] = [
     ("sql_require_primary_key", "OFF"),
     ("sql_generate_invisible_primary_key", "OFF"),
     ("show_gipk_in_create_table_and_information_schema", "ON"),
@@ -98,60 +91,43 @@ pub(crate) async fn relax_checks(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs one DDL statement with peer's own settings, however long it takes, and retries after a lock wait timeout.
-pub(crate) async fn statement(session: &mut Session, text: &[u8]) -> Result<(), Error> {
-    // The definition may come from any kind of server, so set `is_mariadb` to have MariaDB syntax translated too.
-    statement_of(
-        session,
-        text,
-        &DdlSession {
-            is_mariadb: true,
-            ..DdlSession::default()
-        },
-    )
-    .await
+/// Runs one DDL statement with peer's own settings, however long it takes, and retries after a lock wait timeout. `tables` lists
+/// every table that the statement names.
+pub(crate) async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) -> Result<(), Error> {
+    if let Some(table) = tables.iter().find(|table| !may_define_in(session, &table.schema)) {
+        let excerpt = Redactable::sensitive(sql.chars().take(200).collect::<String>());
+        return Err(Error::refused(Fault::new(
+            ErrorCode::StatementForbidden,
+            "target",
+            excerpt.map(|excerpt| {
+                format!(
+                    "the statement `{excerpt}` was not run, because it names the schema `{}`, which the job may not change",
+                    table.schema
+                )
+            }),
+            "",
+            "if the statement is legitimate, allow its schema with `peer secret allow` and run `peer restart JOB`. Otherwise, the \
+             source or a peer has been compromised",
+        )));
+    }
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        match session.execute_one(sql.as_bytes(), STATEMENT_TIMEOUT).await {
+            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS => {}
+            outcome => return outcome,
+        }
+    }
 }
 
-/// Returns the statement text to run. Fails unless the statement only defines tables, and only in schemas that the session's
-/// credentials may be used for (`peer secret allow`).
-fn confine(session: &Session, text: &[u8], source: &DdlSession) -> Result<Vec<u8>, Error> {
-    let flavor = session.flavor();
-    let reading = source.parse_mode();
-    let text = &flavor.translated(text, reading, source.is_mariadb);
-    let version = flavor.comment_version();
-    let found = match confinement::confined(text, reading, &source.default_schema, version) {
-        Err(reason) => reason.to_owned(),
-        Ok(statement) => match statement.schemas.iter().find(|schema| !may_define_in(session, schema)) {
-            Some(schema) => format!("it names the schema `{schema}`, which the job may not change"),
-            None => return Ok(statement.text),
-        },
-    };
-    let excerpt = Redactable::sensitive(String::from_utf8_lossy(&text[..text.len().min(200)]));
-    Err(Error::refused(Fault::new(
-        ErrorCode::StatementForbidden,
-        "target",
-        excerpt.map(|excerpt| format!("the statement `{excerpt}` was not run, because {found}")),
-        "",
-        "if the statement is legitimate, allow its schema with `peer secret allow` and run `peer restart JOB`. Otherwise, the \
-         source or a peer has been compromised",
-    )))
+/// Runs `ALTER TABLE` with these clauses, which must not name another table.
+pub(crate) async fn alter(session: &mut Session, table: &TableName, clauses: &str) -> Result<(), Error> {
+    statement(session, &format!("ALTER TABLE {} {clauses}", quote::table(table)), &[table]).await
 }
 
 fn may_define_in(session: &Session, schema: &str) -> bool {
     let own = schema.strip_suffix(&shadow_schema("")).unwrap_or(schema);
     session.allowed_schemas().allows_meta(own) && !SYSTEM_SCHEMAS.iter().any(|system| system.eq_ignore_ascii_case(schema))
-}
-
-async fn statement_of(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
-    let text = &confine(session, text, source)?;
-    let mut tries = 0;
-    loop {
-        tries += 1;
-        match session.execute_one(text, STATEMENT_TIMEOUT).await {
-            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS => {}
-            outcome => return outcome,
-        }
-    }
 }
 
 /// Takes the job's user lock. If a session of an older owner still holds the lock, that session is killed.
@@ -179,112 +155,33 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
     }
 }
 
-/// Runs a statement under the settings of a source's session, and restores peer's own settings.
-pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
-    apply_source_settings(session, &session.flavor().session_for(text, source)).await?;
-    let outcome = statement_of(session, text, source).await;
-    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
-        prepare(session).await?;
-    }
-    outcome
-}
-
-/// Applies the settings of the original session on the source. The next statement is then parsed in that session's character set.
-async fn apply_source_settings(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
-    if !source.default_schema.is_empty() && may_define_in(session, &source.default_schema) {
-        let found: Option<u32> = session
-            .first(format!(
-                "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",
-                quote::text(&source.default_schema)
-            ))
-            .await?;
-        // Select the default schema only if it exists on the target. A statement about tables in another schema does not need it.
-        if found.is_some() {
-            session
-                .execute(format!("USE {}", quote::identifier(&source.default_schema)))
-                .await?;
-        }
-    }
-    let flavor = session.flavor();
-    let utf8mb4_collation = source
-        .utf8mb4_collation
-        .filter(|_| flavor.has_variable("default_collation_for_utf8mb4"));
-    if let Some(collation) = utf8mb4_collation.map(|id| flavor.collation_id(id)) {
-        let other: Option<String> = session
-            .first(format!(
-                "SELECT collation_name FROM information_schema.collations WHERE id = {collation} \
-                 AND collation_name <> @@default_collation_for_utf8mb4"
-            ))
-            .await?;
-        if let Some(other) = other {
-            session
-                .execute(format!("SET SESSION default_collation_for_utf8mb4 = {}", quote::text(&other)))
-                .await?;
-        }
-    }
-    session.set(&settings(source, flavor)).await
-}
-
-fn settings(source: &DdlSession, flavor: Flavor) -> Vec<String> {
-    let seconds = source.timestamp_us / 1_000_000;
-    let fraction = source.timestamp_us % 1_000_000;
+/// Like `statement`, under those settings of a source's session that determine the values of existing rows.
+pub(crate) async fn run_as(session: &mut Session, sql: &str, tables: &[&TableName], source: &DdlSession) -> Result<(), Error> {
     let mut settings = vec![
-        format!("timestamp = {seconds}.{fraction:06}"),
-        format!("sql_mode = {}", source.sql_mode & flavor.mode_bits()),
+        format!(
+            "timestamp = {}.{:06}",
+            source.timestamp_us / 1_000_000,
+            source.timestamp_us % 1_000_000
+        ),
+        format!("sql_mode = {}", source.sql_mode & session.flavor().mode_bits()),
         // If the target has this ON globally, DROP PARTITION copies the table and keeps the partition's rows.
         "old_alter_table = OFF".to_owned(),
     ];
-    if let Some(zone) = &source.time_zone {
-        settings.push(format!("time_zone = {}", quote::text(zone)));
-    }
-    if let Some(is_explicit) = source.explicit_timestamps {
-        settings.push(format!("explicit_defaults_for_timestamp = {}", u8::from(is_explicit)));
-    }
-    if let Some(number) = source.time_names {
-        settings.push(format!("lc_time_names = {number}"));
-    }
+    settings.extend(
+        source
+            .time_zone
+            .as_ref()
+            .map(|zone| format!("time_zone = {}", quote::text(zone))),
+    );
+    settings.extend(source.time_names.map(|number| format!("lc_time_names = {number}")));
     if let Some([increment, offset]) = source.auto_increment {
         settings.push(format!("auto_increment_increment = {increment}"));
         settings.push(format!("auto_increment_offset = {offset}"));
     }
-    if let Some([client, connection, server]) = source.collations {
-        settings.push(format!("collation_connection = {}", flavor.collation_id(connection)));
-        settings.push(format!("collation_server = {}", flavor.collation_id(server)));
-        settings.push(format!("character_set_client = {}", flavor.client_charset_id(client)));
+    session.set(&settings).await?;
+    let outcome = statement(session, sql, tables).await;
+    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+        prepare(session).await?;
     }
-    if source.is_mariadb || source.utf8mb4_collation == Some(UTF8MB4_GENERAL_CI) {
-        let names = [source.utf8mb3_collation, source.utf8mb4_collation]
-            .into_iter()
-            .flatten()
-            .filter_map(collation_name);
-        let pairs: Vec<_> = names
-            .map(|name| format!("{}={name}", name.split('_').next().unwrap_or_default()))
-            .collect();
-        settings.push(format!("character_set_collations = '{}'", pairs.join(",")));
-    }
-    settings
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn obsolete_sql_modes_are_dropped() {
-        let no_auto_create_user = 1 << 28;
-        let source = DdlSession {
-            sql_mode: no_auto_create_user | 1 << 20 | 1 << 32 | 4,
-            timestamp_us: 1_700_000_000_000_042,
-            collations: Some([28, 28, 255]),
-            explicit_timestamps: Some(false),
-            auto_increment: Some([10, 2]),
-            ..DdlSession::default()
-        };
-        let text = settings(&source, Flavor::default()).join(", ");
-        assert!(text.contains("explicit_defaults_for_timestamp = 0"), "{text}");
-        assert!(text.contains("auto_increment_offset = 2"), "{text}");
-        assert!(text.contains(&format!("sql_mode = {}", 1u64 << 20 | 1 << 32 | 4)), "{text}");
-        assert!(text.contains("timestamp = 1700000000.000042"), "{text}");
-        assert!(text.ends_with("character_set_client = 28"), "{text}");
-    }
+    outcome
 }

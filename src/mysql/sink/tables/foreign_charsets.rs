@@ -1,13 +1,14 @@
-//! Creates a table whose foreign key joins columns of different character sets. As on the source, the columns are first created
-//! with the same character set and then altered.
+//! Creates a table whose foreign key joins columns of different character sets.
 //!
-//! Used by `create` when the server refuses the table (`core::table::foreign_charset` says why). If the owner crashes between the
-//! two steps, a column keeps the wrong character set, and the next owner detects that.
+//! A server refuses to create such a key. It arises only when a column of an existing key is altered, so the table is created with
+//! matching columns and then altered. If the owner crashes between the two steps, a column keeps the wrong character set, and the
+//! next owner detects that.
 
-use crate::core::table::foreign_charset::align_charsets;
-use crate::core::table::schema::TableSchema;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::sql::name::is_same_name;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::{create, ddl_session};
 
@@ -18,22 +19,53 @@ const INCOMPATIBLE: u16 = 3780;
 ///
 /// # Errors
 /// Returns `refusal` unchanged if it was not caused by mismatched character sets. Also returns any new error from the server.
-pub(crate) async fn retry_create(
+pub(super) async fn retry_create(
     session: &mut Session,
-    table: &TableSchema,
+    name: &TableName,
+    wanted: &TableDefinition,
     made: &[TableSchema],
     refusal: Error,
 ) -> Result<(), Error> {
-    let alike = (refusal.server_code() == Some(INCOMPATIBLE))
-        .then(|| align_charsets(table, made))
-        .flatten();
-    let Some(alike) = alike else { return Err(refusal) };
-    let first = TableSchema {
-        create_sql: alike.create_sql,
-        ..table.clone()
+    if refusal.server_code() != Some(INCOMPATIBLE) {
+        return Err(refusal);
+    }
+    let server = session.flavor().server();
+    let mut aligned = wanted.clone();
+    let mut follow = |own: &[String], other: &TableDefinition, models: &[String]| {
+        for (own, model) in own.iter().zip(models) {
+            let collation = other.column(model).and_then(|model| model.collation.as_ref());
+            let column = aligned
+                .columns
+                .iter_mut()
+                .find(|column| is_same_name(&column.name, own) && column.collation.is_some());
+            column
+                .zip(collation)
+                .into_iter()
+                .for_each(|(column, collation)| column.collation = Some(collation.nearest_on(server)));
+        }
     };
-    ddl_session::statement(session, create::statement(&first)?.as_bytes()).await?;
-    let changes: Vec<String> = alike.wanted.iter().map(|column| format!("MODIFY {column}")).collect();
-    let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), changes.join(", "));
-    ddl_session::statement(session, sql.as_bytes()).await
+    for key in &wanted.foreign_keys {
+        let parent = made
+            .iter()
+            .find(|other| other.name == key.parent)
+            .map(|other| &*other.definition);
+        parent
+            .or((key.parent == *name).then_some(wanted))
+            .into_iter()
+            .for_each(|parent| follow(&key.columns, parent, &key.parent_columns));
+    }
+    for child in made {
+        let keys = child.definition.foreign_keys.iter().filter(|key| key.parent == *name);
+        keys.for_each(|key| follow(&key.parent_columns, &child.definition, &key.columns));
+    }
+    let change = TableChange {
+        before: &aligned,
+        after: wanted,
+        intent: &ChangeIntent::default(),
+    };
+    let Some(sql) = change.statement(name, &aligned, server) else {
+        return Err(refusal);
+    };
+    create::run_create(session, name, &aligned).await?;
+    ddl_session::statement(session, &sql, &[name]).await
 }

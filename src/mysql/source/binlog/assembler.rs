@@ -24,7 +24,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::DdlStep;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::COPY_AGAIN;
+use crate::mysql::error_fix::{COPY_AGAIN, GENERATE_OR_OMIT};
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
@@ -129,10 +129,6 @@ impl Assembler {
     /// Sets the position up to which the copy includes the rows of all committed XA transactions.
     pub(crate) fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
         self.prepared.set_copied_until(position);
-    }
-
-    pub(crate) fn scope(&self) -> &Scope {
-        &self.scope
     }
 
     /// Returns the next queued event; `None` if the assembler is ready for the next binlog event.
@@ -377,6 +373,18 @@ impl Assembler {
         let changes = match rows_event::changes(event_kind, body, table) {
             Ok(changes) => changes,
             Err(RowsError::Incomplete(_)) if self.is_observing => return Ok(None),
+            Err(RowsError::Incomplete(reason))
+                if self.scope.flavor.omits_generated_in_updates() && !table.schema.plain_columns().is_empty() =>
+            {
+                let fix = &format!(
+                    "run `peer purge JOB` and drop the job's tables on the target; then {GENERATE_OR_OMIT}, and submit the job again"
+                );
+                return Err(self.refused(
+                    format!("{name}: {reason}"),
+                    "generated values, which this server does not log",
+                    fix,
+                ));
+            }
             Err(RowsError::Incomplete(reason)) => {
                 let fix = &format!("set binlog_row_image = FULL on the source for all sessions, then {COPY_AGAIN}");
                 return Err(self.refused(format!("{name}: {reason}"), "binlog_row_image = FULL", fix));

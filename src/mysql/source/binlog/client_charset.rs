@@ -4,6 +4,7 @@
 //! survive the round trip byte for byte is left unchanged.
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::schema::collation::SqlCollation;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::statement::Statement;
@@ -17,15 +18,11 @@ pub(crate) async fn convert_to_utf8(database: &DatabaseSpec, statement: &Stateme
     if statement.text().len() > BYTES_MAX {
         return Ok(None);
     }
-    let mut session = session::connect(database).await?;
-    let sql = format!(
-        "SELECT CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID = {}",
-        session.flavor().collation_id(statement.client_collation())
-    );
-    let found = match session.first::<String>(sql).await? {
-        Some(charset) => converted(&mut session, &charset, statement.text()).await?,
-        None => None,
+    let Some(collation) = SqlCollation::with_charset_of(statement.client_collation()) else {
+        return Ok(None);
     };
+    let mut session = session::connect(database).await?;
+    let found = converted(&mut session, collation.charset(), statement.text()).await?;
     session.close().await;
     Ok(found)
 }

@@ -11,7 +11,6 @@ use crate::core::ddl::row_statement::analyse;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::sql::token::{Escapes, SqlToken, characters, tokens};
 use crate::core::stream::position::{BinlogPosition, is_at_or_after};
-use crate::core::table::definition::{cascading_keys, parents};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -117,13 +116,8 @@ fn is_known(scope: &Scope, name: &TableName) -> bool {
 fn child_of_other_table(scope: &Scope) -> Option<TableName> {
     let mut tables = scope.tables().map(|table| &table.schema);
     let child = tables.find(|child| {
-        let is_outside = |(schema, table): (Option<String>, String)| {
-            !is_known(
-                scope,
-                &TableName::new(schema.unwrap_or_else(|| child.name.schema.clone()), table),
-            )
-        };
-        !cascading_keys(&child.create_sql).is_empty() && parents(&child.create_sql).into_iter().any(is_outside)
+        let definition = &child.definition;
+        definition.cascading_keys().next().is_some() && definition.foreign_keys.iter().any(|key| !is_known(scope, &key.parent))
     });
     child.map(|child| child.name.clone())
 }

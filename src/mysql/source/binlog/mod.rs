@@ -28,6 +28,7 @@ pub mod reader;
 pub(crate) mod recording;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
+pub(crate) mod start_definitions;
 pub(crate) mod start_position;
 pub(crate) mod statement;
 pub(crate) mod system_zone;

@@ -53,10 +53,12 @@ impl Images<'_> {
         let mut values = Vec::new();
         let length = layout.split_partial(self.rest, present, &mut values)?;
         self.rest = &self.rest[length..];
+        // A value that the target stores can be computed later only if the image has all other columns.
+        let is_whole = (0..layout.columns()).all(|at| is_set(present, at) || self.table.optional.contains(&at));
         Ok(PartialRow {
             row: layout.build(&values)?,
             present: bitmap(layout.columns(), |at| {
-                is_set(present, at) || self.table.optional.contains(&at)
+                is_set(present, at) || self.table.optional.contains(&at) && (is_whole || !self.is_plain(at))
             }),
         })
     }
@@ -174,8 +176,7 @@ impl Images<'_> {
 
     /// Whether the column is generated on the source but an ordinary column on the target.
     fn is_plain(&self, at: usize) -> bool {
-        let map = self.table.schema.map.as_ref();
-        map.is_some_and(|map| map.is_plain(&self.table.schema.columns[at].name))
+        self.table.schema.is_plain(&self.table.schema.columns[at].name)
     }
 
     fn has_filter(&self) -> bool {

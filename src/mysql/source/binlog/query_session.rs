@@ -118,7 +118,7 @@ fn read_variable(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated:
         // and the logged statement includes the effect of the second.
         19 | 20 => cursor.skip(1),
         18 => {
-            session.utf8mb4_collation = u16::try_from(cursor.uint(2)?).ok();
+            session.default_collations.extend(u16::try_from(cursor.uint(2)?));
             Some(())
         }
         // MariaDB: the flags of a two-phase ALTER TABLE. In the second phase, they are followed by the sequence number of the
@@ -130,11 +130,8 @@ fn read_variable(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated:
         // MariaDB: `character_set_collations`, as pairs of a character set's first collation and its default.
         131 => {
             for _ in 0..cursor.uint(1)? {
-                match (cursor.uint(2)?, u16::try_from(cursor.uint(2)?).ok()) {
-                    (33, collation) => session.utf8mb3_collation = collation,
-                    (45, collation) => session.utf8mb4_collation = collation,
-                    _ => {}
-                }
+                cursor.skip(2)?;
+                session.default_collations.extend(u16::try_from(cursor.uint(2)?));
             }
             Some(())
         }
@@ -161,12 +158,13 @@ mod tests {
         assert_eq!(
             session,
             DdlSession {
-                is_mariadb: false,
-                utf8mb3_collation: None,
+                server: Default::default(),
+                has_varying_offset: false,
+                literal_offsets: Vec::new(),
                 default_schema: "shop".into(),
                 sql_mode: 0x10_0004,
                 collations: Some([28, 255, 8]),
-                utf8mb4_collation: Some(255),
+                default_collations: vec![255],
                 timestamp_us: 10_123_456,
                 time_zone: Some("UTC".into()),
                 explicit_timestamps: Some(false),

@@ -15,7 +15,6 @@ pub use crate::core::scope::selector::TableSelector;
 use crate::core::stable_hash::{hash64, uuid_of};
 use crate::core::stream::position::{BinlogPosition, DumpStart};
 use crate::core::stream::reader_event::ReaderEvent;
-use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -29,7 +28,7 @@ use crate::mysql::source::binlog::hidden_writes::HiddenWrites;
 use crate::mysql::source::binlog::marks::TransactionMarks;
 use crate::mysql::source::binlog::recording::Replayed;
 pub use crate::mysql::source::binlog::scope::Scope;
-use crate::mysql::source::binlog::{client_charset, listing, positions, system_zone};
+use crate::mysql::source::binlog::{client_charset, listing, positions};
 use crate::mysql::source::session;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
@@ -83,8 +82,6 @@ pub struct BinlogReader {
     server_uuid: String,
     assembler: Assembler,
     hidden_writes: HiddenWrites,
-    /// A schema change that is held until the source has resolved its time zone.
-    unzoned: Option<Box<Ddl>>,
     event_limit: Duration,
     has_events: bool,
     /// Deadline for the next event. It is set by the first call that has to wait, and stays set if that call is cancelled.
@@ -129,7 +126,6 @@ impl BinlogReader {
             database: database.clone(),
             assembler: Assembler::new(address.clone(), scope).with_marks(options.marks(flavor)),
             hidden_writes: HiddenWrites::default(),
-            unzoned: None,
             address,
             server_uuid,
             event_limit: (options.heartbeat * HEARTBEATS_MISSED_MAX).max(SILENCE_MIN),
@@ -185,9 +181,6 @@ impl BinlogReader {
             if let Some(event) = self.assembler.next_ready() {
                 return Ok(event);
             }
-            if let Some(ddl) = self.resolve_time_zone().await? {
-                return Ok(ReaderEvent::Ddl(ddl));
-            }
             self.check_statement().await?;
             let assembled = match self.assembler.unconverted() {
                 Some(statement) => match Box::pin(client_charset::convert_to_utf8(&self.database, statement)).await {
@@ -202,11 +195,6 @@ impl BinlogReader {
                 },
             };
             match assembled {
-                // Resolve the time zone only if the sink will execute the statement. `author` is set only for sinks that publish
-                // schema changes instead of executing them.
-                Ok(Some(ReaderEvent::Ddl(ddl))) if ddl.author.is_none() && system_zone::is_needed(&ddl) => {
-                    self.unzoned = Some(ddl)
-                }
                 Ok(Some(event)) => return Ok(event),
                 Ok(None) => {}
                 Err(error) => {
@@ -226,20 +214,6 @@ impl BinlogReader {
         let checked = doubt.and_then(|doubt| self.assembler.resume_checked(doubt));
         self.is_over |= checked.is_err();
         checked.map(drop)
-    }
-
-    /// Resolves the time zone of the pending schema change and returns the change; `None` if none is pending.
-    async fn resolve_time_zone(&mut self) -> Result<Option<Box<Ddl>>, Error> {
-        let Some(ddl) = &self.unzoned else { return Ok(None) };
-        let table = self.assembler.scope().altered_table(ddl);
-        let settled = Box::pin(system_zone::resolve(&self.database, ddl, table)).await;
-        self.is_over = settled.is_err();
-        let settled = settled?;
-        let ddl = self.unzoned.take();
-        Ok(ddl.map(|mut ddl| {
-            settled.apply(&mut ddl);
-            ddl
-        }))
     }
 
     pub fn server_uuid(&self) -> &str {

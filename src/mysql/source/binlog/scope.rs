@@ -15,6 +15,7 @@ use crate::core::ddl::scope::{ReplicatedNames, TableImpact, changes_rows};
 use crate::core::ddl::statement::{self, DdlStatement, TableBody};
 use crate::core::row::cascade::referenced;
 use crate::core::row::layout::RowLayout;
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::scope::selection::SelectedTable;
 use crate::core::scope::selector::TableSelector;
 use crate::core::sql::token::ParseMode;
@@ -22,15 +23,13 @@ use crate::core::stream::catalog::Catalog;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::definition::{definition_lines, quoted};
-use crate::core::table::foreign_key;
-use crate::core::table::mapping::TableMap;
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
-use crate::mysql::flavor::{Flavor, PortableStatement};
+use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::event::Query;
 use crate::mysql::source::binlog::ghost_rows::{GHOST, GhostRows};
 use crate::mysql::source::binlog::query_session::{self, updated_schemas};
+use crate::mysql::source::chunks::generated_values::is_computable;
 
 /// The name of the columns that exist only in the binary log. No real column has an empty name.
 pub(super) const HIDDEN_COLUMN: &str = "";
@@ -46,7 +45,7 @@ pub struct Scope {
     names: ReplicatedNames,
     /// The server compares names case-insensitively.
     is_folding: bool,
-    flavor: Flavor,
+    pub(super) flavor: Flavor,
     /// The server's global `explicit_defaults_for_timestamp`.
     has_explicit_timestamps: bool,
     has_unlogged_cascades: bool,
@@ -69,7 +68,8 @@ pub(crate) struct ScopeTable {
     pub referenced: Option<BTreeSet<usize>>,
     /// How many of the last columns of `schema` exist only in the binary log.
     pub hidden_columns: usize,
-    /// Columns that are set to NULL if the row image omits them. This is safe because their values are never read.
+    /// Columns that are set to NULL if the row image omits them. Their values are either never read, or are computed later
+    /// (`generated_values`).
     pub optional: Vec<usize>,
 }
 
@@ -234,29 +234,19 @@ impl Scope {
         if hidden == 0 && !may_omit {
             return Arc::clone(table);
         }
-        let timestamps = schema
-            .columns
-            .iter()
-            .filter(|column| matches!(column.kind, ColumnKind::Timestamp { .. }));
-        let timestamps: Vec<_> = timestamps.map(|column| quoted(&column.name)).collect();
         // A stored generated column that depends on the time zone cannot be omitted. The target needs its value to find the time
         // zone in which it was computed.
-        let is_zoned = |line: &&str| {
-            line.split_once(" GENERATED ALWAYS ")
-                .is_some_and(|(_, rest)| rest.contains(") STORED") && timestamps.iter().any(|name| rest.contains(name)))
-        };
-        let has_zoned = definition_lines(&schema.create_sql).iter().any(is_zoned);
+        let has_zoned = schema.definition.zoned_columns().any(ColumnDefinition::is_stored);
         let is_read = |at: usize| {
-            let is_mapped = |map: &TableMap| map.filter.is_some() || map.is_plain(&schema.columns[at].name);
-            schema.map.as_deref().is_some_and(is_mapped) || schema.key.as_ref().is_some_and(|key| key.columns.contains(&at))
+            let is_filtered = schema.map.as_ref().is_some_and(|map| map.filter.is_some());
+            let is_referenced = table.referenced.as_ref().is_some_and(|columns| columns.contains(&at));
+            is_filtered
+                || schema.is_plain(&schema.columns[at].name) && (is_referenced || !is_computable(schema, at))
+                || schema.key.as_ref().is_some_and(|key| key.columns.contains(&at))
         };
         let is_optional =
             |at: usize| may_omit && self.is_for_database && !has_zoned && schema.columns[at].is_generated && !is_read(at);
         Arc::new(table.as_logged(hidden, is_optional))
-    }
-
-    pub(super) fn flavor(&self) -> Flavor {
-        self.flavor
     }
 
     /// The session of a statement that was logged at `seconds`.
@@ -295,27 +285,6 @@ impl Scope {
         }
     }
 
-    /// Returns the statement without the syntax that only the source understands.
-    pub(super) fn portable(&self, text: &[u8], session: &DdlSession) -> PortableStatement {
-        let definition_of = |name| Some(self.table_or_ghost(&self.canonical_name(name))?.create_sql.as_str());
-        self.flavor
-            .portable(&self.executed(text, session.parse_mode()), session, definition_of)
-    }
-
-    /// Returns the effect of a `CREATE TABLE` that first drops an existing table of the same name; `None` if that table is not in
-    /// the job.
-    pub(super) fn replacement(&self, text: &[u8], session: &DdlSession, gtid: &TransactionId) -> Option<StatementEffect> {
-        let DdlStatement::CreateTable { table, .. } = statement::read(text, session.parse_mode(), &session.default_schema)?
-        else {
-            return None;
-        };
-        let table = Some(self.canonical_name(table)).filter(|table| self.role(table, gtid) == TableRole::Known)?;
-        Some(StatementEffect::Steps(
-            DdlKind::DropTable,
-            vec![DdlStep::Replace { table, by: None }],
-        ))
-    }
-
     pub(crate) fn find(&self, schema: &[u8], table: &[u8]) -> Option<&Arc<ScopeTable>> {
         // Names in table maps are UTF-8, so a name that is not valid UTF-8 cannot be in scope.
         let schema = std::str::from_utf8(schema).ok()?;
@@ -340,7 +309,7 @@ impl Scope {
     /// Classifies a statement as a table definition change, a statement-format row change, or something else. `status` holds the
     /// event's status variables.
     pub(crate) fn classify(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &TransactionId) -> StatementEffect {
-        let Some(mut statement) = statement::read(text, session.parse_mode(), &session.default_schema) else {
+        let Some(mut statement) = statement::read(text, session) else {
             if changes_rows(text) {
                 return match self.names.touched_by_rows(updated_schemas(status).as_deref()) {
                     TableImpact::No => StatementEffect::Elsewhere,
@@ -371,11 +340,18 @@ impl Scope {
             session,
             catalog: &self.catalog,
             role: &|name| self.role(name, gtid),
-            is_parent: &|name| self.tables().any(|table| foreign_key::parents(&table.schema).contains(name)),
+            is_parent: &|name| {
+                self.tables()
+                    .any(|table| table.schema.definition.foreign_keys.iter().any(|key| key.parent == *name))
+            },
             tables_in: &|schema| self.tables_in(schema),
         };
         let steps = self.applicable_steps(ddl_plan::steps(statement, &position));
-        let kind = self.kind_of_swap(&steps).unwrap_or(kind);
+        let kind = match (kind, &steps[..]) {
+            // MariaDB's CREATE OR REPLACE TABLE drops the table that has the name.
+            (DdlKind::CreateTable, [DdlStep::Replace { table, .. }]) if self.known(table).is_some() => DdlKind::DropTable,
+            _ => self.kind_of_swap(&steps).unwrap_or(kind),
+        };
         match (steps.is_empty(), has_rows) {
             (false, _) => StatementEffect::Steps(kind, steps),
             (true, true) => StatementEffect::ElsewhereWithRows,
@@ -422,17 +398,6 @@ impl Scope {
         } else {
             DdlKind::DropColumn
         })
-    }
-
-    /// Returns the table or ghost table that a statement alters, as it was before the statement.
-    pub(crate) fn altered_table(&self, ddl: &Ddl) -> Option<&TableSchema> {
-        self.table_or_ghost(ddl.defined_table()?)
-    }
-
-    fn table_or_ghost(&self, name: &TableName) -> Option<&TableSchema> {
-        self.known(name)
-            .map(|table| &table.schema)
-            .or_else(|| Some(&self.catalog.ghost(name)?.definition))
     }
 
     fn known(&self, name: &TableName) -> Option<&Arc<ScopeTable>> {
@@ -515,7 +480,6 @@ impl Scope {
 mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
-    use crate::core::stream::schema_change::RowEffect;
     use crate::core::table::schema::ColumnKind;
 
     fn name(table: &str) -> TableName {
@@ -547,13 +511,7 @@ mod tests {
 
     #[test]
     fn ddl_older_than_definition_is_ignored() {
-        let execute = StatementEffect::Steps(
-            DdlKind::AlterTable,
-            vec![DdlStep::Execute {
-                table: name("t"),
-                rows: RowEffect::Derived,
-            }],
-        );
+        let execute = StatementEffect::Steps(DdlKind::AlterTable, vec![DdlStep::Execute { table: name("t") }]);
         assert_eq!(
             statement_effect(&scope(), "ALTER TABLE t ADD c INT", 5),
             StatementEffect::Elsewhere

@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
+use mysql_async::binlog::events::Event;
 use tokio::time::timeout;
+use tracing::info;
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::spec::{DatabaseSpec, StartPoint};
 use crate::core::stream::position::{BinlogPosition, DumpStart, FIRST_EVENT, is_at_or_after};
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionSet};
 use crate::core::wall_time::rfc3339;
@@ -24,6 +26,40 @@ use crate::mysql::source::binlog::reader::{ReaderOptions, explain, open_dump_at}
 
 /// The longest wait for the next event of a file.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the transactions that precede a job's `start` setting.
+///
+/// # Errors
+/// `Unsuitable`: the server's history has no such position.
+pub(crate) async fn resolve(
+    session: &mut Session,
+    start: &StartPoint,
+    database: &DatabaseSpec,
+    reader: &ReaderOptions,
+) -> Result<TransactionSet, Error> {
+    let form = positions::preferred_form(session).await?;
+    match start {
+        StartPoint::Gtid(set) => checked_set(session, set).await,
+        StartPoint::File(place) => executed_before(session, place, form).await,
+        StartPoint::Time(seconds) => {
+            let place = TimeSearch {
+                session,
+                database,
+                reader,
+                seconds: *seconds,
+            }
+            .find_position()
+            .await?;
+            info!(
+                file = place.file,
+                offset = place.offset,
+                "found the start time in the binary log"
+            );
+            executed_before(session, &place, form).await
+        }
+        StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => positions::executed(session, form).await,
+    }
+}
 
 /// Returns everything that was committed before `start`.
 ///
@@ -150,6 +186,16 @@ async fn require_unambiguous(session: &mut Session, given: &TransactionSet, exec
     })
 }
 
+/// Returns the next event of a dump, and whether it is inside a compressed transaction.
+pub(super) async fn next_event(dump: &mut DumpConnection, address: &str) -> Result<(Event, bool), Error> {
+    let item = timeout(SILENCE_MAX, dump.next()).await.unwrap_or(Ok(FeedItem::End));
+    match item.map_err(explain)? {
+        FeedItem::Event(event) => Ok((event, false)),
+        FeedItem::Inner(event, _) => Ok((event, true)),
+        FeedItem::End => Err(Error::lost(address, "the binlog dump has ended")),
+    }
+}
+
 /// Searches the binary log by time.
 pub(crate) struct TimeSearch<'a> {
     pub session: &'a mut Session,
@@ -172,7 +218,9 @@ impl TimeSearch<'_> {
         let mut marks = TransactionMarks::new(PositionForm::File, TransactionSet::default());
         let found = loop {
             let before = marks.position().clone();
-            let event = self.next_event(&mut dump).await?;
+            let (event, false) = next_event(&mut dump, self.session.address()).await? else {
+                continue;
+            };
             let mark = marks
                 .read(&event)
                 .map_err(|error| self.session.unexpected(error.to_string(), "an event"))?;
@@ -221,7 +269,7 @@ impl TimeSearch<'_> {
     async fn creation_time(&self, file: &str) -> Result<u64, Error> {
         let mut dump = self.open(file).await?;
         loop {
-            let header = self.next_event(&mut dump).await?.header();
+            let header = next_event(&mut dump, self.session.address()).await?.0.header();
             if header.event_type_raw() == kind::FORMAT_DESCRIPTION {
                 dump.close().await;
                 return Ok(header.timestamp().into());
@@ -232,24 +280,6 @@ impl TimeSearch<'_> {
     async fn open(&self, file: &str) -> Result<DumpConnection, Error> {
         let start = DumpStart::File(BinlogPosition::new(file, FIRST_EVENT));
         open_dump_at(self.database, self.session.flavor(), self.reader, &start).await
-    }
-
-    async fn next_event(&self, dump: &mut DumpConnection) -> Result<mysql_async::binlog::events::Event, Error> {
-        loop {
-            match timeout(SILENCE_MAX, dump.next())
-                .await
-                .unwrap_or(Ok(FeedItem::End))
-                .map_err(explain)?
-            {
-                FeedItem::Event(event) => return Ok(event),
-                FeedItem::Inner(..) => {}
-                FeedItem::End => {
-                    let address = self.session.address().to_owned();
-                    let reason = "the binlog dump has ended".into();
-                    return Err(Error::Lost { address, reason });
-                }
-            }
-        }
     }
 
     fn refusal(&self, found: String, expected: &str) -> Error {

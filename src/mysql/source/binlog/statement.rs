@@ -6,16 +6,16 @@
 
 use std::borrow::Cow;
 
-use crate::core::ddl::rewrite;
 use crate::core::ddl::scope::TableImpact;
 use crate::core::redactable::Redactable;
+use crate::core::schema::change::ChangeIntent;
 use crate::core::sql::client_charset::needs_conversion;
 use crate::core::sql::token::ParseMode;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::TransactionId;
-use crate::mysql::flavor::{PortableStatement, UTF8MB4_GENERAL_CI};
+use crate::mysql::flavor::UTF8MB4_GENERAL_CI;
 use crate::mysql::source::binlog::event::{Query, excerpt};
 use crate::mysql::source::binlog::scope::{Scope, StatementEffect};
 
@@ -105,11 +105,8 @@ impl<'a> Statement<'a> {
     /// Returns the statement's effect on the tables in `scope`. `gtid` and `position` are the ID and end position of its
     /// transaction.
     pub(crate) fn effect(&self, scope: &Scope, gtid: &TransactionId, commit_us: u64, position: BinlogPosition) -> Effect {
-        let PortableStatement { text, replaces_table } = scope.portable(&self.text, &self.session);
-        let replacement = replaces_table
-            .then(|| scope.replacement(&text, &self.session, gtid))
-            .flatten();
-        let (kind, mut steps) = match replacement.unwrap_or_else(|| scope.classify(&text, &self.status, &self.session, gtid)) {
+        let text = scope.executed(&self.text, self.session.parse_mode());
+        let (kind, mut steps) = match scope.classify(&text, &self.status, &self.session, gtid) {
             StatementEffect::Elsewhere => return Effect::None { has_rows: false },
             StatementEffect::ElsewhereWithRows => return Effect::None { has_rows: true },
             StatementEffect::Refused(touch) => return Effect::Refused(touch),
@@ -125,15 +122,11 @@ impl<'a> Statement<'a> {
                 };
             }
         }
-        let effective = scope.flavor().without_ignored_keys(&text, self.session.parse_mode());
-        let statement = rewrite::portable(&effective, self.session.parse_mode(), &self.session.default_schema, &|name| {
-            scope.canonical_name(name)
-        });
         let mut ddl = Box::new(Ddl {
             gtid: gtid.clone(),
             commit_us,
             position,
-            statement,
+            statement: text.into_owned(),
             session: self.session.clone(),
             kind,
             steps,
@@ -141,7 +134,7 @@ impl<'a> Statement<'a> {
             schema_collation: None,
             has_unlogged_cascades: false,
             ghost_rows: None,
-            indexes: None,
+            intent: ChangeIntent::default(),
             author: None,
             resolution: None,
             origin: Origin::from_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),

@@ -14,15 +14,18 @@ use tracing::info;
 use crate::core::copy::table_copy::ReadRows;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::{DatabaseSpec, ThreadLimit};
-use crate::core::row::auto_increment::{counter_column, next_value};
+use crate::core::redactable::redactable;
+use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Key, Row};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::activity::{self, Process};
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::{COPY_AGAIN, NOT_COMPUTABLE};
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
@@ -276,9 +279,8 @@ impl ChunkReader {
         if counter_column(table).is_none() {
             return Ok(None);
         }
-        let sql = format!("SHOW CREATE TABLE {}", quote::table(&table.name));
-        match self.session.first::<(Vec<u8>, Vec<u8>)>(sql).await {
-            Ok(found) => Ok(found.and_then(|(_, definition)| next_value(&String::from_utf8_lossy(&definition)))),
+        match inspect::definition(&mut self.session, &table.name).await {
+            Ok(found) => Ok(found.and_then(|definition| definition.counter)),
             Err(error) if error.is_connection_gone() => Err(error),
             Err(_) => Ok(None),
         }
@@ -433,7 +435,7 @@ impl ChunkReader {
                 self.session.execute(format!("ROLLBACK; {RELEASED}")).await?;
                 Ok(Selected::Discarded)
             }
-            Err(error) => Err(error),
+            Err(error) => Err(explain_generated(table, error)),
         }
     }
 
@@ -545,6 +547,25 @@ impl ChunkReader {
         // SHOW PROCESSLIST can omit sessions; see `activity::processes`.
         let is_locked = shown.iter().any(holds_lock) || activity::processes(&mut self.session).await?.iter().any(holds_lock);
         Ok((positions::parse_status(&self.session, end.pop())?, is_locked))
+    }
+}
+
+/// Explains an error that a virtual column raised while it was read. Adding such a column does not validate the existing rows.
+/// Skipping the value would not help, because a target also computes the column for each row that it inserts.
+fn explain_generated(table: &TableSchema, error: Error) -> Error {
+    let generated = table.columns.iter().filter(|column| column.is_generated);
+    let names: Vec<String> = generated.map(|column| quote::identifier(&column.name)).collect();
+    if names.is_empty() || !error.server_code().is_some_and(|code| NOT_COMPUTABLE.contains(&code)) {
+        return error;
+    }
+    Error::Unsuitable {
+        object: format!("generated column {} of table {}", names.join(" or "), table.name),
+        found: redactable!("a row for which the source cannot compute the column: {}", error.message()),
+        expected: "a column that can be read in every row".into(),
+        fix: format!(
+            "correct the row on the source, and run `peer restart`. Alternatively, omit the column from `columns` in the table's \
+             [[tables]] entry, and {COPY_AGAIN}"
+        ),
     }
 }
 

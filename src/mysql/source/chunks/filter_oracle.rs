@@ -81,7 +81,7 @@ impl FilterOracle {
         Ok(())
     }
 
-    async fn session(&mut self) -> Result<&mut Session, Error> {
+    pub(super) async fn session(&mut self) -> Result<&mut Session, Error> {
         if self.session.is_none() {
             let mut session = session::connect_for_rows(&self.spec).await?;
             canonical::prepare(&mut session).await?;
@@ -114,7 +114,7 @@ fn statement(filter: &RowFilter, batch: &[FilterQuery<'_>]) -> Result<String, Er
 }
 
 /// A value as a constant of the column's type.
-fn constant(column: &Column, raw: Option<&[u8]>) -> Result<String, Error> {
+pub(super) fn constant(column: &Column, raw: Option<&[u8]>) -> Result<String, Error> {
     let Some(raw) = raw else { return Ok("NULL".into()) };
     let value = Value::decode(&column.kind, raw).map_err(|error| Error::bad_row(format!("column `{}`", column.name), error))?;
     Ok(match (value, &column.kind) {

@@ -3,7 +3,8 @@
 //!
 //! This is the part of `statement` for changes that are not folded. A row is found by its key, or by all of its known columns.
 //! Partial JSON updates are converted to calls of the JSON functions that produced them on the source: JSON_REPLACE, JSON_INSERT
-//! or JSON_ARRAY_INSERT, and JSON_REMOVE.
+//! or JSON_ARRAY_INSERT, and JSON_REMOVE. If the target stores JSON as text, they are applied to the before image instead,
+//! because its functions would not produce the text that MySQL prints.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ impl TableSql {
             statements.push(self.delete_one(&before.row, &row)?);
             return Ok(());
         };
-        let set = self.known_assignments(after)?;
+        let set = self.known_assignments(before, after)?;
         if !set.is_empty() {
             let mut update = self.update_one(&before.row, &row, &set, self.has_empty_enum(&after.row)?)?;
             if after.has_extra_columns(&self.table.layout) {
@@ -185,7 +186,7 @@ impl TableSql {
 
     /// Returns the assignments for the known columns. Unknown TIMESTAMP and DATETIME columns are assigned to themselves, so that
     /// `ON UPDATE CURRENT_TIMESTAMP` does not change them. The result is empty if no writable column is known.
-    fn known_assignments(&self, after: &PartialRow) -> Result<String, Error> {
+    fn known_assignments(&self, before: &PartialRow, after: &PartialRow) -> Result<String, Error> {
         let mut set = String::new();
         let mut kept = String::new();
         let values = self.split(&after.row)?;
@@ -201,10 +202,15 @@ impl TableSql {
             let separator = if set.is_empty() { "" } else { ", " };
             let _ = write!(set, "{separator}{name} = ");
             let pushed = match values[at] {
+                Some([JSON_CHANGES, changes @ ..]) if self.is_json_text(at) => {
+                    let document = self.split(&before.row)?[at].filter(|_| before.has(at));
+                    let document = document.ok_or_else(|| self.missing_document(at))?;
+                    diff::apply(document, changes).and_then(|document| self.push_literal(&mut set, at, Some(&document)))
+                }
                 Some([JSON_CHANGES, changes @ ..]) if matches!(column.kind, ColumnKind::Json) => {
                     self.push_json_changes(&mut set, at, changes)
                 }
-                value => literal::push(&mut set, column, value),
+                value => self.push_literal(&mut set, at, value),
             };
             pushed.map_err(|error| self.bad_row(format!("column {name}: {error}")))?;
         }
@@ -212,6 +218,17 @@ impl TableSql {
             set.push_str(&kept);
         }
         Ok(set)
+    }
+
+    fn missing_document(&self, at: usize) -> Error {
+        Error::Unsuitable {
+            object: format!("column {} of table {}", self.quoted[at], self.name()),
+            found: "a partial JSON update whose row image lacks the old document".into(),
+            expected: format!("the whole document, because {} stores JSON as text", self.flavor),
+            fix: "set binlog_row_image = FULL or binlog_row_value_options = '' on the source. Then run `peer skip`, and \
+                  `peer resync` for the table"
+                .into(),
+        }
     }
 
     /// Appends partial JSON updates as nested function calls, such as `JSON_REMOVE(JSON_REPLACE(j, '$.a', 1), '$.b')`.

@@ -1,0 +1,433 @@
+//! The list of schema changes that are known to give the same rows on two servers (docs/algorithms/ddl.md#safe).
+//!
+//! A change that is not on the list is not necessarily harmful, but the table's rows must then come from the source.
+
+use std::collections::BTreeSet;
+
+use super::change::TableChange;
+use super::column::{ColumnDefault, ColumnDefinition};
+use super::compare::{Likeness, expression_likeness, plain_default};
+use super::data_type::{DataType, Sign};
+use super::expression::{Expression, Term};
+use super::index::{Index, KeyValue};
+use super::literal::Literal;
+use super::server::ServerVersion;
+use super::session::{DdlSession, sql_mode};
+use super::table::TableDefinition;
+use crate::core::sql::name::has_name;
+
+/// Operators and functions that give the same result on MySQL and MariaDB, for integers and decimals.
+const ARITHMETIC: &str = ", + - * % div mod and or xor not ! is null true false case when then else end if ifnull coalesce abs sign floor \
+     ceil ceiling";
+
+/// Like `ARITHMETIC`, for integers alone.
+const BITWISE: &str = "& | ^ << >>";
+
+/// Like `ARITHMETIC`, for integers, strings and dates. The families print the same decimal with different scales.
+const TEXTUAL: &str = "concat concat_ws left right substr substring length octet_length char_length character_length reverse hex md5 sha \
+     sha1 sha2 crc32 year month day dayofmonth to_days date cast as char charset signed utf8mb4 utf8mb3 utf8 latin1 ascii";
+
+/// Like `ARITHMETIC`, as long as both servers use the same collation for the operands.
+const COLLATED: &str = "= <=> <> != < > <= >= in between like nullif greatest least lower lcase upper ucase";
+
+/// Further words whose results depend only on their arguments and on the session settings that the binary log records.
+const DETERMINISTIC: &str = "/ ~ unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
+     json json_array json_object json_extract json_unquote point interval second minute hour week now current_timestamp curdate \
+     current_date curtime current_time date_add date_sub time datetime";
+
+/// How the source and the target carry out a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Circumstances<'a> {
+    pub session: &'a DdlSession,
+    pub target: ServerVersion,
+    /// Whether an online schema change tool copied the rows on the source. It does so with `INSERT IGNORE`, over a long time and in a
+    /// session of its own.
+    pub is_by_tool: bool,
+    /// Whether the target's table has exactly the source's rows.
+    pub has_all_rows: bool,
+    /// The generated columns that are ordinary columns on the target, by their names after the change.
+    pub plain_columns: &'a [String],
+    /// The columns that are not replicated, by their names after the change.
+    pub omitted_columns: &'a [String],
+}
+
+/// Returns why altering the target's table is not known to give the rows that the source has after the change; `None` if it is.
+/// `change` holds the source's definitions.
+pub fn row_risk(change: TableChange<'_>, circumstances: Circumstances<'_>) -> Option<String> {
+    let judge = Judge {
+        change,
+        on: circumstances,
+    };
+    if let Some(column) = change.after.columns.iter().find(|column| !judge.has_known_values(column)) {
+        return Some(format!(
+            "the target cannot be relied on to compute the values of column `{}`",
+            column.name
+        ));
+    }
+    if change.intent.removes_rows() && !judge.partitions_alike() {
+        return Some("the target may assign other rows to the removed partitions".into());
+    }
+    let constraint = judge.new_constraint().filter(|_| judge.skips_bad_rows())?;
+    Some(format!("the source may have discarded rows that violate {constraint}"))
+}
+
+/// Returns the generated columns that `target` is not known to compute as the source does. Their values must come from the source.
+pub fn unportable_columns(table: &TableDefinition, target: ServerVersion) -> Vec<String> {
+    let is_unportable = |column: &&ColumnDefinition| {
+        let generated = column.generated.as_ref().filter(|_| table.family != target.family);
+        generated.is_some_and(|generated| !is_portable(&generated.expression, Some(column), table, target))
+    };
+    table
+        .columns
+        .iter()
+        .filter(is_unportable)
+        .map(|column| column.name.clone())
+        .collect()
+}
+
+/// Whether `target` may reject a row that passed this check on the source.
+pub fn is_doubtful_check(check: &Expression, table: &TableDefinition, target: ServerVersion) -> bool {
+    table.is_zoned(check) || table.family != target.family && !is_portable(check, None, table, target)
+}
+
+/// Whether every server gives the expression the same value. `result` is the column that stores it.
+fn is_portable(
+    expression: &Expression,
+    result: Option<&ColumnDefinition>,
+    table: &TableDefinition,
+    target: ServerVersion,
+) -> bool {
+    let operands: Vec<&ColumnDefinition> = expression.columns().filter_map(|name| table.column(name)).collect();
+    let mut kinds = BTreeSet::new();
+    kinds.extend(operands.iter().chain(&result).map(|column| match column.data_type {
+        DataType::Int { .. } => ValueKind::Integer,
+        DataType::Decimal { .. } => ValueKind::Decimal,
+        DataType::Char(_) | DataType::VarChar(_) | DataType::Text(_) | DataType::Date | DataType::DateTime(0) => ValueKind::Text,
+        _ => ValueKind::Other,
+    }));
+    kinds.extend(expression.terms().filter_map(|term| match term {
+        Term::Value(_, Literal::Number(number)) if number.contains('e') => Some(ValueKind::Other),
+        Term::Value(_, Literal::Number(number)) if number.contains('.') => Some(ValueKind::Decimal),
+        Term::Value(_, Literal::Text(_)) => Some(ValueKind::Text),
+        Term::Value(_, Literal::Bytes(_)) => Some(ValueKind::Other),
+        _ => None,
+    }));
+    kinds.remove(&ValueKind::Integer);
+    let keeps_collation = |column: &&ColumnDefinition| column.collation.as_ref().is_none_or(|own| own.nearest_on(target) == *own);
+    match kinds.into_iter().collect::<Vec<_>>()[..] {
+        [] => expression.uses_only(&[ARITHMETIC, COLLATED, TEXTUAL]) || expression.uses_only(&[ARITHMETIC, COLLATED, BITWISE]),
+        [ValueKind::Decimal] => expression.uses_only(&[ARITHMETIC, COLLATED]),
+        [ValueKind::Text] if operands.iter().all(keeps_collation) => expression.uses_only(&[ARITHMETIC, COLLATED, TEXTUAL]),
+        [ValueKind::Text] => expression.uses_only(&[ARITHMETIC, TEXTUAL]),
+        _ => false,
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ValueKind {
+    Integer,
+    Decimal,
+    /// A string, or a date without fractional seconds.
+    Text,
+    Other,
+}
+
+struct Judge<'a> {
+    change: TableChange<'a>,
+    on: Circumstances<'a>,
+}
+
+impl Judge<'_> {
+    /// Whether the source truncated values and discarded rows where an ordinary statement would fail.
+    fn skips_bad_rows(&self) -> bool {
+        self.on.is_by_tool || self.change.intent.ignores_errors
+    }
+
+    /// Whether the source would have failed if a value did not fit.
+    fn is_strict(&self) -> bool {
+        !self.skips_bad_rows()
+            && self
+                .on
+                .session
+                .has_mode(sql_mode::STRICT_TRANS_TABLES | sql_mode::STRICT_ALL_TABLES)
+    }
+
+    /// Whether the target runs the same code with the same settings, as a native replica would.
+    fn is_replayed(&self) -> bool {
+        !self.skips_bad_rows() && self.on.session.server.is_like(self.on.target)
+    }
+
+    /// Whether the target can convert any point in time as the source did.
+    fn has_same_zone(&self) -> bool {
+        !self.on.is_by_tool && !self.on.session.has_varying_offset
+    }
+
+    /// Whether both servers would number the same rows in the same order.
+    fn numbers_alike(&self) -> bool {
+        let before = self.change.before;
+        let has_order = before.is_innodb() && before.row_key().is_some() && !self.change.intent.reorders_rows;
+        self.is_replayed() && self.on.has_all_rows && has_order
+    }
+
+    fn has_known_values(&self, column: &ColumnDefinition) -> bool {
+        if has_name(self.on.omitted_columns, &column.name) {
+            return true;
+        }
+        let old = self.change.origin(&column.name);
+        let Some(generated) = &column.generated else {
+            return old.map_or_else(|| self.fills_alike(column), |old| self.converts_alike(old, column));
+        };
+        let is_zoned = self.change.after.is_zoned(&generated.expression);
+        if has_name(self.on.plain_columns, &column.name) {
+            return self.keeps_expression(column) && (!is_zoned || !self.change.intent.rebuilds && !self.on.is_by_tool);
+        }
+        // A rebuild recomputes a stored column in the session's time zone.
+        !generated.is_stored || !is_zoned || self.has_same_zone()
+    }
+
+    /// Whether a column has the same type, and is computed in the same way from columns with the same values as before.
+    fn keeps_expression(&self, column: &ColumnDefinition) -> bool {
+        let mut needed = vec![column];
+        let mut at = 0;
+        while let Some(column) = needed.get(at).copied() {
+            if !self.keeps_definition(column) {
+                return false;
+            }
+            let operands = column.generated.iter().flat_map(|own| own.expression.columns());
+            for operand in operands.filter_map(|name| self.change.after.column(name)) {
+                if !needed.iter().any(|other| other.name == operand.name) {
+                    needed.push(operand);
+                }
+            }
+            at += 1;
+        }
+        true
+    }
+
+    fn keeps_definition(&self, column: &ColumnDefinition) -> bool {
+        let Some(old) = self.change.origin(&column.name) else {
+            return false;
+        };
+        let has_same_type = (&old.data_type, &old.collation) == (&column.data_type, &column.collation);
+        match (old.generated.clone(), &column.generated) {
+            (Some(mut old), Some(new)) => {
+                old.expression
+                    .rename_columns(&|name| Some(self.change.intent.new_column_name(name).to_owned()));
+                has_same_type && expression_likeness(&old.expression, &new.expression) == Likeness::Same
+            }
+            (None, None) => has_same_type && (column.is_nullable || !old.is_nullable),
+            _ => false,
+        }
+    }
+
+    /// Whether the existing rows get the same value in a new column.
+    fn fills_alike(&self, column: &ColumnDefinition) -> bool {
+        let after = self.change.after;
+        match plain_default(column) {
+            _ if column.is_auto_increment => self.numbers_alike(),
+            // These types have no empty value, and the families invent different ones.
+            ColumnDefault::Null if !column.is_nullable && column.data_type.is_blob() && !column.data_type.has_charset() => {
+                self.is_replayed()
+            }
+            // MariaDB accepts an empty string in a new JSON column, although its check does not.
+            ColumnDefault::Null if !column.is_nullable && column.check.is_some() => self.on.target.is_mariadb(),
+            ColumnDefault::Null => !column.data_type.is_timestamp() || column.is_nullable || self.is_replayed(),
+            // A tool takes the definition from SHOW CREATE TABLE, so the literal is the one that it used.
+            ColumnDefault::Literal(_) => {
+                !matches!(column.default, Some(ColumnDefault::Expression(_))) || !column.data_type.is_timestamp()
+            }
+            ColumnDefault::Clock => !self.on.is_by_tool,
+            ColumnDefault::Expression(expression) => {
+                let is_zoned = after.is_zoned(&expression) || column.data_type.is_timestamp();
+                let is_repeatable = expression.uses_only(&[ARITHMETIC, BITWISE, TEXTUAL, COLLATED, DETERMINISTIC])
+                    && (!is_zoned || self.has_same_zone());
+                is_portable(&expression, Some(column), after, self.on.target) || self.is_replayed() && is_repeatable
+            }
+        }
+    }
+
+    /// Whether an existing column's values become the same on both servers.
+    fn converts_alike(&self, old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+        let keeps_zeros = !old.is_nullable && !self.on.is_by_tool && self.on.session.has_mode(sql_mode::NO_AUTO_VALUE_ON_ZERO);
+        let numbers_rows = new.is_auto_increment && !old.is_auto_increment && !keeps_zeros;
+        // A server replaces NULL with the current time in a TIMESTAMP, even in strict mode.
+        let replaces_nulls = old.is_nullable && !new.is_nullable && (!self.is_strict() || new.data_type.is_timestamp());
+        let converts_zone = old.data_type.is_timestamp() != new.data_type.is_timestamp();
+        let is_lossless = holds(old, new) || self.is_strict() && fails_on_loss(old, new);
+        if numbers_rows && !self.numbers_alike() || old.generated.is_some() && self.on.is_by_tool {
+            return false;
+        }
+        is_lossless && !replaces_nulls || self.is_replayed() && (!converts_zone || self.has_same_zone())
+    }
+
+    fn partitions_alike(&self) -> bool {
+        let before = self.change.before;
+        let is_alike = |partitioning: &super::partition::Partitioning| {
+            let is_hashed_by_key = [&partitioning.method]
+                .into_iter()
+                .chain(&partitioning.submethod)
+                .any(|method| method.kind.ends_with("KEY"));
+            let keeps_collation = |name| {
+                before
+                    .column(name)
+                    .and_then(|column| column.collation.as_ref())
+                    .is_none_or(|own| own.nearest_on(self.on.target) == *own)
+            };
+            !is_hashed_by_key
+                && partitioning
+                    .expressions()
+                    .all(|expression| expression.columns().all(keeps_collation))
+        };
+        self.is_replayed() || before.partitioning.as_ref().is_some_and(is_alike)
+    }
+
+    /// Describes a unique key, check, foreign key or partition bound that the old definition does not imply.
+    fn new_constraint(&self) -> Option<String> {
+        let TableChange { before, after, intent } = self.change;
+        let mut old = before.clone();
+        old.rename_columns(&|name| Some(intent.new_column_name(name).to_owned()), true);
+        let compares_alike = |name: &str| {
+            after
+                .column(name)
+                .is_some_and(|column| self.keeps_expression(column) || self.is_only_widened(column))
+        };
+        let is_implied = |index: &&Index| {
+            let implies = |old: &Index| {
+                old.is_unique()
+                    && old.parts.iter().all(|part| {
+                        index
+                            .parts
+                            .iter()
+                            .any(|own| (&own.key, own.prefix) == (&part.key, part.prefix))
+                    })
+            };
+            let is_stable = |old: &Index| {
+                old.parts.iter().all(|part| match &part.key {
+                    KeyValue::Column(name) => compares_alike(name),
+                    KeyValue::Expression(expression) => expression.columns().all(compares_alike),
+                    KeyValue::Period(_) => false,
+                })
+            };
+            !index.is_unique() || old.indexes.iter().any(|old| implies(old) && is_stable(old))
+        };
+        let checks = |table: &TableDefinition| -> Vec<Expression> {
+            let enforced = table
+                .checks
+                .iter()
+                .filter(|check| check.is_enforced)
+                .map(|check| check.expression.clone());
+            enforced
+                .chain(table.columns.iter().filter_map(|column| column.check.clone()))
+                .collect()
+        };
+        let old_checks = checks(&old);
+        let is_checked = |check: &&Expression| {
+            check.columns().all(compares_alike) && old_checks.iter().any(|old| expression_likeness(old, check) == Likeness::Same)
+        };
+        if let Some(index) = after.indexes.iter().find(|index| !is_implied(index)) {
+            Some(format!("the unique key `{}`", index.name))
+        } else if let Some(check) = checks(after).iter().find(|check| !is_checked(check)) {
+            Some(format!("CHECK ({check})"))
+        } else if let Some(key) = after
+            .foreign_keys
+            .iter()
+            .find(|key| !old.foreign_keys.iter().any(|old| old.is_equivalent(key)))
+        {
+            Some(format!("the foreign key `{}`", key.name))
+        } else {
+            let is_kept = after.period == old.period && (after.partitioning.is_none() || after.partitioning == old.partitioning);
+            (!is_kept).then(|| "the bounds of the partitions or of the period".into())
+        }
+    }
+
+    /// Whether an ordinary column keeps its values and its collation.
+    fn is_only_widened(&self, column: &ColumnDefinition) -> bool {
+        let old = self.change.origin(&column.name).filter(|_| column.generated.is_none());
+        old.is_some_and(|old| holds(old, column) && old.collation == column.collation && (column.is_nullable || !old.is_nullable))
+    }
+}
+
+/// Whether the character set of `new` contains that of `old`.
+fn has_all_characters(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    let [old, new] = [old, new].map(|column| column.collation.as_ref().map(|collation| collation.charset()));
+    old == new
+        || matches!(
+            (old, new),
+            (Some("utf8mb3" | "latin1"), Some("utf8mb4")) | (Some("latin1"), Some("utf8mb3"))
+        )
+}
+
+/// Whether `new` can store every value of `old` without any change.
+fn holds(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    use DataType::{Bit, Char, Date, DateTime, Decimal, Enum, Float, Int, Set, Text, Time, Timestamp, VarChar};
+    let keeps_sign = old.data_type.sign() != Sign::Signed || new.data_type.sign() == Sign::Signed;
+    let is_same_charset = old.character_bytes_max() == new.character_bytes_max();
+    has_all_characters(old, new)
+        && match (&old.data_type, &new.data_type) {
+            (
+                Int { bytes, sign, .. },
+                Int {
+                    bytes: larger,
+                    sign: new_sign,
+                    ..
+                },
+            ) => keeps_sign && (larger > bytes || larger == bytes && (*sign == Sign::Signed || *new_sign != Sign::Signed)),
+            (Int { bytes, .. }, Decimal { precision, scale, .. }) => keeps_sign && 2 * (precision - scale) > 5 * bytes,
+            (
+                Decimal { precision, scale, .. },
+                Decimal {
+                    precision: larger,
+                    scale: finer,
+                    ..
+                },
+            ) => keeps_sign && finer >= scale && larger - finer >= precision - scale,
+            (
+                Float {
+                    is_double, digits: None, ..
+                },
+                Float {
+                    is_double: is_larger,
+                    digits: None,
+                    ..
+                },
+            ) => keeps_sign && is_larger >= is_double,
+            (Bit(size), Bit(larger))
+            | (Time(size), Time(larger))
+            | (DateTime(size), DateTime(larger))
+            | (Timestamp(size), Timestamp(larger)) => larger >= size,
+            (Date, DateTime(_)) => true,
+            // A longer BINARY pads its values with more zeros.
+            (Char(length), Char(longer)) => longer == length || longer > length && !old.is_binary(),
+            (Text(size), Text(larger)) => {
+                larger > size || larger == size && (is_same_charset || *size == 4 || has_same_bytes(old, new))
+            }
+            (Char(_) | VarChar(_), VarChar(_) | Text(_)) => new.length() >= old.length(),
+            (Enum(labels), Enum(more)) | (Set(labels), Set(more)) => more.starts_with(labels) && keeps_labels_apart(old, new),
+            (old, new) => old == new,
+        }
+}
+
+/// Whether every string has the same bytes in both columns.
+fn has_same_bytes(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    [old, new]
+        .iter()
+        .all(|column| column.collation.as_ref().is_some_and(|collation| collation.is_utf8()))
+}
+
+/// Whether no two labels become equal under the new collation. A rebuild would then map both to the first.
+fn keeps_labels_apart(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    let labels = old.data_type.labels();
+    let folded: BTreeSet<String> = labels.iter().map(|label| label.text().to_lowercase()).collect();
+    old.collation == new.collation || folded.len() == labels.len() && folded.iter().all(|label| label.is_ascii())
+}
+
+/// Whether every server in strict mode either keeps a value exactly, or refuses the statement.
+fn fails_on_loss(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    use DataType::{Decimal, Int, Text, VarChar};
+    has_all_characters(old, new)
+        && match (&old.data_type, &new.data_type) {
+            (Int { .. }, Int { .. } | Decimal { .. }) | (VarChar(_) | Text(_), VarChar(_) | Text(_)) => true,
+            (Decimal { scale, .. }, Decimal { scale: finer, .. }) => finer >= scale,
+            _ => false,
+        }
+}

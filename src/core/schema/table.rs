@@ -1,0 +1,441 @@
+//! The definition of a whole table: how it is parsed, printed and renamed.
+
+use serde::{Deserialize, Serialize};
+
+use super::alter::AlterClauses;
+use super::change::ChangeIntent;
+use super::collation::SqlCollation;
+use super::column::{ColumnDefault, ColumnDefinition};
+use super::constraint::{CheckConstraint, ForeignKey, Period};
+use super::cursor::Cursor;
+use super::data_type::DataType;
+use super::expression::Expression;
+use super::index::{Index, IndexKind, IndexOrigin, KeyValue};
+use super::options::Options;
+use super::partition::Partitioning;
+use super::server::{Family, ServerVersion};
+use super::session::DdlSession;
+use super::{Result, unsupported};
+use crate::core::sql::name::{TableName, has_name, is_same_name, quoted};
+use crate::core::sql::token::Escapes;
+use crate::core::sql::versioned_comment::executed_by_mariadb;
+
+pub(super) const INNODB: &str = "InnoDB";
+
+/// A table without its name. All names of columns have the spelling of their definitions.
+///
+/// It is serialized as its `CREATE TABLE` statement, so a value from another peer passes through the parser too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct TableDefinition {
+    /// The family whose functions and implicit rules the definition uses.
+    pub family: Family,
+    pub columns: Vec<ColumnDefinition>,
+    pub indexes: Vec<Index>,
+    pub foreign_keys: Vec<ForeignKey>,
+    pub checks: Vec<CheckConstraint>,
+    pub period: Option<Period>,
+    /// The default for new columns.
+    pub collation: SqlCollation,
+    /// A plain word; `None` for InnoDB.
+    pub engine: Option<String>,
+    /// The next AUTO_INCREMENT value, as last seen or stated. Inserted rows do not advance it.
+    pub counter: Option<u64>,
+    pub options: Options,
+    pub partitioning: Option<Partitioning>,
+}
+
+/// A statement that the source has executed, and what is needed to interpret it.
+#[derive(Clone, Copy, Debug)]
+pub struct StatementContext<'a> {
+    /// The statement in the client's character set, without versioned comments that the source skipped.
+    pub text: &'a [u8],
+    pub session: &'a DdlSession,
+    /// The table that it creates or alters.
+    pub table: &'a TableName,
+    /// The default collation of the table's schema.
+    pub schema_collation: &'a SqlCollation,
+    /// The indexes that the table has on the source now, possibly after later statements. Needed only if an index has
+    /// `IndexOrigin::Unknown`.
+    pub current_indexes: &'a [String],
+}
+
+impl From<TableDefinition> for String {
+    fn from(table: TableDefinition) -> Self {
+        if table.columns.is_empty() {
+            return Self::new();
+        }
+        let origin = |index: &Index| match index.origin {
+            IndexOrigin::User => "",
+            IndexOrigin::ForeignKey => " IMPLICIT",
+            IndexOrigin::Unknown => " POSSIBLY IMPLICIT",
+        };
+        let family = if table.family == Family::MariaDb { " MARIADB" } else { "" };
+        format!("CREATE{family} TABLE `t` {}", table.body_sql("", origin))
+    }
+}
+
+/// Also accepts the output of `SHOW CREATE TABLE`. An unqualified parent table gets an empty schema.
+impl TryFrom<String> for TableDefinition {
+    type Error = super::Unsupported;
+
+    fn try_from(text: String) -> Result<Self> {
+        if text.is_empty() {
+            Ok(Self::default())
+        } else {
+            Self::parse(&text, "")
+        }
+    }
+}
+
+/// Parsing and applying statements.
+impl TableDefinition {
+    /// Parses the output of `SHOW CREATE TABLE` for a table in `schema`, as printed in a UTC session with an empty `sql_mode`.
+    ///
+    /// # Errors
+    /// The text is not exactly one table definition, or has a feature that this module does not know.
+    pub fn parse(text: &str, schema: &str) -> Result<Self> {
+        let session = DdlSession {
+            server: ServerVersion::mysql(u32::MAX),
+            default_schema: schema.into(),
+            ..DdlSession::default()
+        };
+        let text = executed_by_mariadb(text, Escapes::Strings);
+        let mut cursor = Cursor::new(text.as_bytes(), &session)?;
+        cursor.is_printed = true;
+        let context = StatementContext {
+            text: text.as_bytes(),
+            session: &session,
+            table: &TableName::new(schema, ""),
+            schema_collation: &SqlCollation::default(),
+            current_indexes: &[],
+        };
+        AlterClauses::create(&mut cursor, context)
+    }
+
+    /// Like `parse`, for the text that a server of this family has just printed.
+    ///
+    /// # Errors
+    /// Same as `parse`.
+    pub fn from_server(text: &str, schema: &str, family: Family) -> Result<Self> {
+        let mut table = Self::parse(text, schema)?;
+        table.family = family;
+        for index in table.indexes.iter_mut().filter(|index| index.kind == IndexKind::Plain) {
+            let is_for = |key: &ForeignKey| index.parts == Index::on(IndexKind::Plain, &key.columns).parts;
+            if table.foreign_keys.iter().any(is_for) {
+                index.origin = IndexOrigin::Unknown;
+            }
+        }
+        Ok(table)
+    }
+
+    /// Interprets a CREATE TABLE that has its own column list. CREATE … SELECT is logged in that form.
+    ///
+    /// # Errors
+    /// The result is not known for certain.
+    pub fn create(context: StatementContext<'_>) -> Result<Self> {
+        AlterClauses::create(&mut Cursor::new(context.text, context.session)?, context)
+    }
+
+    /// Returns the table that `CREATE TABLE name LIKE` this table gives.
+    pub fn create_like(&self, name: &str) -> Self {
+        let mut table = Self {
+            foreign_keys: Vec::new(),
+            counter: None,
+            ..self.clone()
+        };
+        for (number, check) in (1..).zip(&mut table.checks).filter(|_| self.family == Family::MySql) {
+            check.name = format!("{name}_chk_{number}");
+        }
+        table
+    }
+
+    /// Interprets ALTER TABLE, CREATE INDEX or DROP INDEX. A new name for the table is ignored.
+    ///
+    /// # Errors
+    /// The result is not known for certain.
+    pub fn alter(&self, context: StatementContext<'_>) -> Result<(Self, ChangeIntent)> {
+        AlterClauses::alter(self, &mut Cursor::new(context.text, context.session)?, context)
+    }
+}
+
+/// Queries.
+impl TableDefinition {
+    pub fn column(&self, name: &str) -> Option<&ColumnDefinition> {
+        self.columns.iter().find(|column| is_same_name(&column.name, name))
+    }
+
+    pub fn index(&self, name: &str) -> Option<&Index> {
+        self.indexes.iter().find(|index| is_same_name(&index.name, name))
+    }
+
+    pub fn is_innodb(&self) -> bool {
+        self.engine.is_none()
+    }
+
+    /// Returns the index that identifies a row: the primary key, or else the first unique key by name. The index must be visible,
+    /// ordered, and consist of whole NOT NULL columns.
+    pub fn row_key(&self) -> Option<&Index> {
+        let is_required = |name: &&str| self.column(name).is_some_and(|column| !column.is_nullable);
+        let is_usable = |index: &&Index| {
+            let is_ordered = self.family == Family::MySql || !index.is_hash();
+            index.is_unique()
+                && !index.is_invisible
+                && is_ordered
+                && index.whole_columns().is_some_and(|all| all.iter().all(is_required))
+        };
+        self.indexes
+            .iter()
+            .filter(is_usable)
+            .min_by_key(|index| (index.kind, &index.name))
+    }
+
+    /// Returns the distinct tables that foreign keys refer to, in order.
+    pub fn parents(&self) -> Vec<&TableName> {
+        let mut parents: Vec<&TableName> = self.foreign_keys.iter().map(|key| &key.parent).collect();
+        parents.sort();
+        parents.dedup();
+        parents
+    }
+
+    /// Returns every other table and sequence that the definition names.
+    pub fn references(&self) -> impl Iterator<Item = &TableName> {
+        self.parents()
+            .into_iter()
+            .chain(self.expressions().flat_map(Expression::sequences))
+    }
+
+    pub fn constraint_names(&self) -> impl Iterator<Item = &str> {
+        let checks = self.checks.iter().map(|check| check.name.as_str());
+        self.foreign_keys.iter().map(|key| key.name.as_str()).chain(checks)
+    }
+
+    pub fn cascading_keys(&self) -> impl Iterator<Item = &ForeignKey> {
+        self.foreign_keys.iter().filter(|key| key.cascades())
+    }
+
+    /// Whether the value of an expression over this table depends on the session's time zone.
+    pub fn is_zoned(&self, expression: &Expression) -> bool {
+        let is_timestamp = |name| self.column(name).is_some_and(|column| column.data_type.is_timestamp());
+        expression.converts_time() || expression.columns().any(is_timestamp)
+    }
+
+    /// Returns the definition with its TIMESTAMP defaults in the time zone of `session`, instead of UTC.
+    pub fn in_zone_of(&self, session: &DdlSession) -> Self {
+        let mut table = self.clone();
+        for column in &mut table.columns {
+            if let (DataType::Timestamp(fsp), Some(ColumnDefault::Literal(value))) = (&column.data_type, &mut column.default) {
+                *value = value.to_local_time(*fsp, session);
+            }
+        }
+        table
+    }
+
+    /// Returns the generated columns whose values depend on the session's time zone.
+    pub fn zoned_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
+        let is_zoned = |column: &&ColumnDefinition| column.generated.as_ref().is_some_and(|own| self.is_zoned(&own.expression));
+        self.columns.iter().filter(is_zoned)
+    }
+
+    /// Whether both tables have the same partitions, as far as their definitions show.
+    pub fn has_partitions_of(&self, other: &Self) -> bool {
+        let is_certain = |found: &super::compare::DefinitionDifference| found.kind != super::compare::Discrepancy::Undecided;
+        let differences = super::compare::differences(self, other);
+        !differences
+            .iter()
+            .any(|found| found.part == super::compare::TablePart::Partitioning && is_certain(found))
+    }
+
+    /// The largest key part that the table's engine allows, in bytes.
+    pub(super) fn key_bytes_max(&self) -> u32 {
+        match (self.engine.as_deref(), self.options.get("ROW_FORMAT")) {
+            (None, Some("COMPACT" | "REDUNDANT")) => 767,
+            (Some("MyISAM"), _) => 1000,
+            (Some("Aria"), _) => 2300,
+            _ => 3072,
+        }
+    }
+
+    pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        let parts = self.indexes.iter().flat_map(|index| &index.parts);
+        let of_indexes = parts.filter_map(|part| {
+            if let KeyValue::Expression(own) = &part.key {
+                Some(own)
+            } else {
+                None
+            }
+        });
+        let partitions = self.partitioning.iter().flat_map(|own| &own.partitions);
+        let bounds = partitions.filter_map(|partition| partition.bound.as_ref()?.1.as_ref());
+        let of_columns = self.columns.iter().flat_map(ColumnDefinition::expressions);
+        let of_checks = self.checks.iter().map(|check| &check.expression);
+        let of_methods = self.partitioning.iter().flat_map(Partitioning::expressions);
+        of_columns.chain(of_indexes).chain(of_checks).chain(of_methods).chain(bounds)
+    }
+
+    /// Returns the expressions that can refer to columns.
+    pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
+        let parts = self.indexes.iter_mut().flat_map(|index| &mut index.parts);
+        let of_indexes = parts.filter_map(|part| {
+            if let KeyValue::Expression(own) = &mut part.key {
+                Some(own)
+            } else {
+                None
+            }
+        });
+        let of_columns = self.columns.iter_mut().flat_map(ColumnDefinition::expressions_mut);
+        let of_checks = self.checks.iter_mut().map(|check| &mut check.expression);
+        let of_methods = self.partitioning.iter_mut().flat_map(Partitioning::expressions_mut);
+        of_columns.chain(of_indexes).chain(of_checks).chain(of_methods)
+    }
+}
+
+/// Derived definitions.
+impl TableDefinition {
+    /// Renames the constraints whose names the server derived from the table's name, as it does when it renames the table.
+    pub fn rename_constraints(&mut self, from: &str, to: &str) {
+        let keys = self.foreign_keys.iter_mut().map(|key| (&mut key.name, "_ibfk_"));
+        let checks = self.checks.iter_mut().filter(|_| self.family == Family::MySql);
+        for (name, infix) in keys.chain(checks.map(|check| (&mut check.name, "_chk_"))) {
+            if let Some(suffix) = name.strip_prefix(from).filter(|suffix| suffix.starts_with(infix)) {
+                *name = format!("{to}{suffix}");
+            }
+        }
+    }
+
+    /// Gives every check a name that begins with that of the table. MySQL needs names that are unique in the schema.
+    pub fn prefix_checks(&mut self, table: &str) {
+        let prefix = format!("{table}_chk_");
+        for check in self.checks.iter_mut().filter(|check| !check.name.starts_with(&prefix)) {
+            check.name = super::translate::check_name(table, &check.name);
+        }
+    }
+
+    /// Replaces the parent of each foreign key. A key is removed if `parent` returns `None`.
+    pub fn map_parents(&mut self, mut parent: impl FnMut(&TableName) -> Option<TableName>) {
+        self.foreign_keys
+            .retain_mut(|key| parent(&key.parent).map(|new| key.parent = new).is_some());
+    }
+
+    /// Updates the foreign keys that refer to `parent` after a statement has renamed its columns.
+    pub fn rename_parent_columns(&mut self, parent: &TableName, intent: &ChangeIntent) {
+        let keys = self.foreign_keys.iter_mut().filter(|key| key.parent == *parent);
+        for name in keys.flat_map(|key| &mut key.parent_columns) {
+            *name = intent.new_column_name(name).to_owned();
+        }
+    }
+
+    /// Renames the columns for which `new_name` returns a name, wherever they occur in this table.
+    pub(crate) fn rename_columns(&mut self, new_name: &impl Fn(&str) -> Option<String>, in_expressions: bool) {
+        if in_expressions {
+            self.expressions_mut()
+                .for_each(|expression| expression.rename_columns(new_name));
+        }
+        let parts = self.indexes.iter_mut().flat_map(|index| &mut index.parts);
+        let of_indexes = parts.filter_map(|part| {
+            if let KeyValue::Column(name) = &mut part.key {
+                Some(name)
+            } else {
+                None
+            }
+        });
+        let of_keys = self.foreign_keys.iter_mut().flat_map(|key| &mut key.columns);
+        let of_period = self.period.iter_mut().flat_map(|period| &mut period.columns);
+        let own = self.columns.iter_mut().map(|column| &mut column.name);
+        for name in own.chain(of_indexes).chain(of_keys).chain(of_period) {
+            *name = new_name(name).unwrap_or_else(|| std::mem::take(name));
+        }
+    }
+
+    /// Turns these generated columns into ordinary columns of the same type.
+    pub fn make_plain(&mut self, names: &[String]) {
+        for column in self.columns.iter_mut().filter(|column| has_name(names, &column.name)) {
+            if column.generated.take().is_some() && column.is_nullable {
+                column.default = Some(super::column::ColumnDefault::Null);
+            }
+        }
+    }
+
+    /// Reduces the table to the columns in `chosen`, which holds the old and the new name of each in their new order. Indexes and
+    /// constraints on other columns are removed.
+    ///
+    /// # Errors
+    /// A chosen column or the partitioning depends on a column that is not chosen.
+    pub fn select_columns(&mut self, chosen: &[(&str, &str)]) -> Result<()> {
+        let position = |name: &str| chosen.iter().position(|(old, _)| is_same_name(old, name));
+        let omitted = |expression: &Expression| expression.columns().find(|name| position(name).is_none()).map(str::to_owned);
+        self.columns.retain(|column| position(&column.name).is_some());
+        self.columns.sort_by_key(|column| position(&column.name));
+        for column in &mut self.columns {
+            column.check.take_if(|check| omitted(check).is_some());
+            if let Some(other) = column.expressions().find_map(omitted) {
+                return unsupported(format!(
+                    "column `{}` depends on column `{other}`, which is not selected",
+                    column.name
+                ));
+            }
+        }
+        if let Some(other) = self.partitioning.iter().flat_map(Partitioning::expressions).find_map(omitted) {
+            return unsupported(format!("the partitioning depends on column `{other}`, which is not selected"));
+        }
+        self.period
+            .take_if(|period| period.columns.iter().any(|name| position(name).is_none()));
+        let has_period = self.period.is_some();
+        self.indexes.retain(|index| {
+            index.parts.iter().all(|part| match &part.key {
+                KeyValue::Column(name) => position(name).is_some(),
+                KeyValue::Expression(expression) => omitted(expression).is_none(),
+                KeyValue::Period(_) => has_period,
+            })
+        });
+        self.foreign_keys
+            .retain(|key| key.columns.iter().all(|name| position(name).is_some()));
+        self.checks.retain(|check| omitted(&check.expression).is_none());
+        self.rename_columns(&|name| Some(chosen[position(name)?].1.to_owned()), true);
+        Ok(())
+    }
+}
+
+/// Printing.
+impl TableDefinition {
+    /// Returns the statement that creates this table under a qualified name.
+    pub fn create_statement(&self, name: &TableName) -> String {
+        format!("CREATE TABLE {} {}", name.quoted(), self.body_sql(&name.schema, |_| ""))
+    }
+
+    /// Returns the definition in the layout of `SHOW CREATE TABLE`.
+    pub fn show(&self, name: &TableName) -> String {
+        format!("CREATE TABLE {} {}", quoted(&name.table), self.body_sql(&name.schema, |_| ""))
+    }
+
+    fn body_sql(&self, schema: &str, index_suffix: impl Fn(&Index) -> &'static str) -> String {
+        let mut lines: Vec<String> = self
+            .columns
+            .iter()
+            .map(|column| column.sql(&self.collation, self.family))
+            .collect();
+        lines.extend(self.period.iter().map(Period::sql));
+        lines.extend(self.indexes.iter().map(|index| index.sql(self.family) + index_suffix(index)));
+        lines.extend(self.foreign_keys.iter().map(|key| key.sql(schema)));
+        lines.extend(self.checks.iter().map(CheckConstraint::sql));
+        format!(
+            "(\n  {}\n) ENGINE={}{} {}{}{}",
+            lines.join(",\n  "),
+            self.engine.as_deref().unwrap_or(INNODB),
+            self.counter.map(|next| format!(" AUTO_INCREMENT={next}")).unwrap_or_default(),
+            self.collation_sql(),
+            self.options.sql('='),
+            self.partitioning
+                .as_ref()
+                .map(|own| format!("\n{}", own.sql()))
+                .unwrap_or_default()
+        )
+    }
+
+    pub(super) fn collation_sql(&self) -> String {
+        match self.collation.name() {
+            "binary" => "DEFAULT CHARSET=binary".into(),
+            name => format!("DEFAULT CHARSET={} COLLATE={name}", self.collation.charset()),
+        }
+    }
+}

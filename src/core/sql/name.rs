@@ -1,0 +1,48 @@
+//! Identifiers: how they are quoted and compared.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::printable::one_line;
+
+/// `schema.table`, as the server spells it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TableName {
+    pub schema: String,
+    pub table: String,
+}
+
+impl TableName {
+    pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
+        Self {
+            schema: schema.into(),
+            table: table.into(),
+        }
+    }
+
+    /// Returns `` `schema`.`table` ``.
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.table))
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", one_line(&self.schema), one_line(&self.table))
+    }
+}
+
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Compares two names of columns, indexes, constraints or partitions, which are case-insensitive.
+pub(crate) fn is_same_name(left: &str, right: &str) -> bool {
+    let fold = char::to_lowercase;
+    left == right || left.chars().flat_map(fold).eq(right.chars().flat_map(fold))
+}
+
+pub(crate) fn has_name(names: &[String], name: &str) -> bool {
+    names.iter().any(|other| is_same_name(other, name))
+}

@@ -1,0 +1,165 @@
+//! Has a MariaDB source compute the generated values that it omitted from row images, if the target stores them in ordinary columns.
+//!
+//! The reader leaves NULL in their place, so every NULL in such a column is computed again. The expressions are assigned to local
+//! variables of the columns' types, because an assignment rounds, converts and truncates exactly as a column does. CAST does not.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use itertools::Itertools;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Value};
+
+use crate::core::row::change::Row;
+use crate::core::row::layout::RowLayout;
+use crate::core::schema::data_type::DataType as T;
+use crate::core::schema::server::Family;
+use crate::core::table::schema::{ColumnKind, TableSchema};
+use crate::mysql::canonical::encode_value;
+use crate::mysql::error::Error;
+use crate::mysql::quote::identifier;
+use crate::mysql::source::chunks::filter_oracle::{FilterOracle, constant};
+
+/// Size at which a statement takes no more rows. Far below the default `max_allowed_packet`.
+const STATEMENT_BYTES: usize = 256 << 10;
+
+/// Whether this is a generated column that is ordinary on the target, and whose value `fill` can supply.
+pub(crate) fn is_computable(table: &TableSchema, at: usize) -> bool {
+    let column = &table.columns[at];
+    let is_wanted = table.definition.family == Family::MariaDb && column.is_generated && table.is_plain(&column.name);
+    let is_supported = |own: &T| {
+        matches!(
+            own,
+            T::Int { .. } | T::Decimal { .. } | T::Char(_) | T::VarChar(_) | T::Text(_)
+        )
+    };
+    is_wanted && is_supported(&table.definition.columns[at].data_type) && add_inputs(table, at, &mut BTreeSet::new())
+}
+
+/// Adds a column and all columns from which it is computed. Returns whether variables can stand in for all of them.
+fn add_inputs(table: &TableSchema, at: usize, inputs: &mut BTreeSet<usize>) -> bool {
+    let (definition, column) = (&table.definition, &table.definition.columns[at]);
+    if matches!(
+        column.data_type,
+        T::Geometry(_) | T::Vector(_) | T::Uuid | T::Inet4 | T::Inet6
+    ) {
+        return false;
+    }
+    let is_new = inputs.insert(at);
+    let Some(generated) = column.generated.as_ref().filter(|_| is_new) else {
+        return true;
+    };
+    let ordinal = |name| table.columns.iter().position(|column| column.name == name);
+    let mut operands = generated.expression.columns().map(ordinal);
+    !definition.is_zoned(&generated.expression)
+        && !generated.expression.reads_column_attributes()
+        && operands.all(|at| at.is_some_and(|at| add_inputs(table, at, inputs)))
+}
+
+/// Replaces the NULLs in the `wanted` columns, which must be computable, with the values of their expressions.
+///
+/// # Errors
+/// A row does not match the table's definition, or the query failed.
+pub(crate) async fn fill(
+    oracle: &mut FilterOracle,
+    table: &TableSchema,
+    wanted: &[usize],
+    rows: Vec<&mut Row>,
+) -> Result<(), Error> {
+    let bad_row = |error| Error::bad_row(&table.name, error);
+    let (layout, mut rows) = (RowLayout::new(table), rows.into_iter().peekable());
+    let mut inputs = BTreeSet::new();
+    for at in wanted {
+        add_inputs(table, *at, &mut inputs);
+    }
+    // A generated column can refer to any ordinary column, but only to earlier generated columns.
+    let inputs = inputs
+        .into_iter()
+        .sorted_by_key(|at| table.columns[*at].is_generated)
+        .collect_vec();
+    let name = |at: &usize| identifier(&table.columns[*at].name);
+    while rows.peek().is_some() {
+        let (mut sql, mut batch) = (String::from("BEGIN NOT ATOMIC "), Vec::new());
+        for at in &inputs {
+            let column = &table.columns[*at];
+            let text = column.charset.iter().zip(&column.collation);
+            let text: String = text
+                .map(|(charset, collation)| format!(" CHARSET {charset} COLLATE {collation}"))
+                .collect();
+            let _ = write!(
+                sql,
+                "DECLARE {} {}{text}; ",
+                name(at),
+                table.definition.columns[*at].type_sql()
+            );
+        }
+        while let Some(row) = rows.next_if(|_| batch.is_empty() || sql.len() < STATEMENT_BYTES) {
+            let mut values = Vec::new();
+            layout.split(&row.0, &mut values).map_err(bad_row)?;
+            if wanted.iter().all(|at| values[*at].is_some()) {
+                continue;
+            }
+            for at in &inputs {
+                let value = match (&table.definition.columns[*at].generated, values[*at]) {
+                    (Some(generated), None) => generated.expression.to_string(),
+                    (_, value) => constant(&table.columns[*at], value)?,
+                };
+                let _ = write!(sql, "SET {} = ({value}); ", name(at));
+            }
+            let _ = write!(sql, "SELECT {}; ", wanted.iter().map(name).join(", "));
+            batch.push(row);
+        }
+        if batch.is_empty() {
+            break;
+        }
+        let session = oracle.session().await?;
+        let count = batch.len();
+        let query = async move |conn: &mut Conn| {
+            let (mut result, mut answers) = (conn.query_iter(sql + "END").await?, Vec::new());
+            for _ in 0..count {
+                answers.extend(
+                    result
+                        .collect::<mysql_async::Row>()
+                        .await?
+                        .into_iter()
+                        .map(mysql_async::Row::unwrap),
+                );
+            }
+            result.drop_result().await.map(|()| answers)
+        };
+        let answers = session
+            .with_timeout(session.call_limit(), "a query for generated values", query)
+            .await?;
+        if answers.len() != count {
+            return Err(session.unexpected(format!("{} rows", answers.len()), format!("{count} rows of generated values")));
+        }
+        for (row, answer) in batch.into_iter().zip(answers) {
+            let computed = wanted
+                .iter()
+                .zip(answer)
+                .map(|(at, value)| encode(&table.columns[*at].kind, value));
+            let computed: Vec<_> = computed
+                .try_collect()
+                .map_err(|kind| Error::bad_row(&table.name, format!("expected {kind}")))?;
+            let mut values = Vec::new();
+            layout.split(&row.0, &mut values).map_err(bad_row)?;
+            for (at, value) in wanted.iter().zip(&computed) {
+                values[*at] = values[*at].or(value.as_deref());
+            }
+            *row = layout.build(&values).map_err(bad_row)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the canonical bytes of a value from the text protocol; the error names what was expected.
+fn encode(kind: &ColumnKind, value: Value) -> Result<Option<Vec<u8>>, &'static str> {
+    let value = match (kind, value) {
+        (_, Value::NULL) => return Ok(None),
+        (ColumnKind::Int { unsigned: true, .. }, text) => Value::UInt(mysql_async::from_value_opt(text).or(Err("an integer"))?),
+        (ColumnKind::Int { .. }, text) => Value::Int(mysql_async::from_value_opt(text).or(Err("an integer"))?),
+        (_, value) => value,
+    };
+    let mut bytes = Vec::new();
+    encode_value(kind, &value, &mut bytes).map(|()| Some(bytes))
+}

@@ -1,0 +1,69 @@
+//! Compares `core::schema` with real servers. `scripts/corpus` runs the long comparison with MariaDB's test suite.
+
+mod cases;
+mod oracle;
+
+use std::path::Path;
+
+use mysql_async::prelude::Queryable;
+use peer::core::schema::collation::collation_name;
+
+use crate::support::servers::{Server, servers};
+use cases::Case;
+use oracle::{Outcome, Report, Sandbox};
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn model_agrees_with_servers() {
+    let report = compare(&cases::handwritten(), "model").await;
+    assert_eq!(report.percent("", &[Outcome::Wrong, Outcome::Rejected]), 0.0);
+    assert_eq!(report.percent("definition", &[Outcome::Refused]), 0.0);
+    assert!(report.percent("statement", &[Outcome::Refused]) < 5.0);
+}
+
+/// `PEER_CORPUS` is a folder of test scripts. `PEER_CORPUS_STEP=n` runs only every nth case.
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn model_agrees_with_servers_on_corpus() {
+    let Some(folder) = std::env::var_os("PEER_CORPUS") else {
+        return;
+    };
+    let step = std::env::var("PEER_CORPUS_STEP").map_or(1, |step| step.parse().unwrap());
+    let cases: Vec<Case> = cases::in_folder(Path::new(&folder)).into_iter().step_by(step).collect();
+    let report = compare(&cases, "corpus").await;
+    assert!(report.percent("definition", &[Outcome::Refused]) <= 0.5);
+    assert!(report.percent("statement", &[Outcome::Refused]) <= 2.0);
+    // The suite also exercises bugs of the servers, which the model does not imitate.
+    assert!(report.percent("", &[Outcome::Wrong]) <= 0.5);
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn every_server_collation_is_known() {
+    for server in [servers().source, servers().target] {
+        let sql = "SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS";
+        for (id, name) in server.conn().await.query::<(u16, String), _>(sql).await.unwrap() {
+            assert_eq!(collation_name(id), Some(name), "collation {id}");
+        }
+    }
+}
+
+/// Uses each server as the source, with itself and the other server as targets.
+async fn compare(cases: &[Case], prefix: &str) -> Report {
+    let sandbox = async |server: Server, role: &str| {
+        let schema = format!("{prefix}_{}_{role}", std::process::id());
+        Sandbox::new(server.conn().await, server.conn().await, &schema).await
+    };
+    let mut report = Report::default();
+    for (own, other) in [(servers().source, servers().target), (servers().target, servers().source)] {
+        let mut source = sandbox(own, "source").await;
+        let mut twin = sandbox(own, "twin").await;
+        let mut others = [sandbox(other, "target").await];
+        oracle::run(cases, &mut source, &mut twin, &mut others, &mut report).await;
+        for sandbox in [source, twin].into_iter().chain(others) {
+            sandbox.remove().await;
+        }
+    }
+    report.print();
+    report
+}
