@@ -8,7 +8,7 @@ use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::error::CommandError;
 use crate::commands::known_databases::jobs_of;
 use crate::core::access::role::Role;
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::overlap::{self, JobTableInfo};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -141,13 +141,7 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
             "if the server has TLS, submit the file again when a peer can reach the server",
         ),
     };
-    Finding::warn(
-        ErrorCode::CertificatePinned,
-        format!("certificate of {}", address(database)),
-        found,
-        "",
-        fix,
-    )
+    Check::new(ErrorCode::CertificatePinned, &format!("certificate of {}", address(database))).warn(found, "", fix)
 }
 
 /// Sets `merge = true` on the tables that other DTLE jobs also write. DTLE lets any number of jobs write one table, but `peer`
@@ -186,7 +180,7 @@ async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Fi
          DROP of a shared table stops the job",
         own.first()?.target
     );
-    Some(Finding::warn(ErrorCode::ImportedJobDiffers, "tables", found, "", ""))
+    Some(Check::new(ErrorCode::ImportedJobDiffers, "tables").warn(found, "", ""))
 }
 
 fn merge_rules(spec: &mut JobSpec, shared: &[TablePattern]) {

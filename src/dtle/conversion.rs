@@ -1,6 +1,6 @@
 //! The state of a conversion: the job.toml being generated, and the warnings and faults found in the DTLE file.
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::job_file::JobFile;
@@ -72,13 +72,9 @@ impl Conversion {
         );
         for (line, option, reason) in self.ignored {
             head.comment(&format!("Line {line}, {option}: {reason}."));
-            notes.push(Finding::warn(
-                ErrorCode::ImportedJobDiffers,
-                option_at(&option, line, self.cites_lines),
-                reason,
-                "",
-                "",
-            ));
+            notes.push(
+                Check::new(ErrorCode::ImportedJobDiffers, &option_at(&option, line, self.cites_lines)).warn(reason, "", ""),
+            );
         }
         let (head, head_origins) = head.render();
         let (body, origins) = self.file.render();

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::overlap;
 use crate::core::check::report::{CheckRequest, TableFacts};
 use crate::core::error_code::ErrorCode;
@@ -45,11 +45,8 @@ impl ClusterCheck<'_> {
     async fn run(&mut self) -> Result<(), KafkaError> {
         self.check_login();
         let client = connect(self.sink).await?;
-        self.findings.push(Finding::ok(
-            ErrorCode::KafkaUnreachable,
-            "Kafka",
-            format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count()),
-        ));
+        let found = format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count());
+        self.findings.push(Check::new(ErrorCode::KafkaUnreachable, "Kafka").ok(found));
         let encoder = self.check_format();
         let mut needed = RequiredTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
         needed.push(RequiredTopic::meta(self.sink));
@@ -114,11 +111,8 @@ impl ClusterCheck<'_> {
         let missing = topics::missing(needed, found);
         if unfit == 0 {
             client.create_topics(&missing, true).await?;
-            self.findings.push(Finding::ok(
-                ErrorCode::KafkaTopic,
-                "topics",
-                format!("{} exist, {} will be created", found.len(), missing.len()),
-            ));
+            let found = format!("{} exist, {} will be created", found.len(), missing.len());
+            self.findings.push(Check::new(ErrorCode::KafkaTopic, "topics").ok(found));
         }
         if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_accessible) {
             return Err(ClientError::Denied(
@@ -200,11 +194,10 @@ impl ClusterCheck<'_> {
             Ok(()) | Err(ClientError::Fenced(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        self.findings.push(Finding::ok(
-            ErrorCode::KafkaNotAuthorized,
-            "transactions",
-            "allowed; consumers need isolation.level=read_committed to see each row once",
-        ));
+        self.findings.push(
+            Check::new(ErrorCode::KafkaNotAuthorized, "transactions")
+                .ok("allowed; consumers need isolation.level=read_committed to see each row once"),
+        );
         Ok(())
     }
 
@@ -224,6 +217,6 @@ impl ClusterCheck<'_> {
     }
 
     fn warn(&mut self, code: ErrorCode, object: &str, found: &str, expected: &str, fix: &str) {
-        self.findings.push(Finding::warn(code, object, found, expected, fix));
+        self.findings.push(Check::new(code, object).warn(found, expected, fix));
     }
 }

@@ -237,7 +237,7 @@ fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, wid
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::check::finding::Finding;
+    use crate::core::check::finding::{Check, Finding};
     use crate::core::check::report::Side;
 
     #[test]
@@ -246,12 +246,10 @@ mod tests {
         checks.add(
             Side::Source,
             "sh-1",
-            [Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON")],
+            [Check::new(ErrorCode::BinlogDisabled, "log_bin").ok("ON")],
         );
-        let bad = Finding::bad(
+        let bad = Check::new(ErrorCode::BinlogFormat, "binlog_format").finding(
             Severity::Fail,
-            ErrorCode::BinlogFormat,
-            "binlog_format",
             "STATEMENT",
             "ROW",
             "SET PERSIST binlog_format = 'ROW'; -- then reconnect every client that writes to any table of this server",
@@ -275,7 +273,7 @@ mod tests {
 
     #[test]
     fn login_failure_is_reported_once() {
-        let bad = |id, object: &str, found: &str| Finding::bad(Severity::Fail, id, object, found, "e", "f");
+        let bad = |id, object: &str, found: &str| Check::new(id, object).finding(Severity::Fail, found, "e", "f");
         let mut checks = Checks::default();
         checks.add(
             Side::Target,

@@ -520,6 +520,7 @@ mod tests {
 
     use super::*;
     use crate::config::job::parse_job;
+    use crate::core::check::finding::Check;
     use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
     use crate::core::job::operations::{self as operations, Actor, WriteResult};
     use crate::core::job::record::Claim;
@@ -748,10 +749,8 @@ mod tests {
                 effect: Some(ScopeEffect::Comes),
             }]),
             tables_faults: Vec::new(),
-            other_jobs: vec![Finding::bad(
+            other_jobs: vec![Check::new(ErrorCode::OverlappingJobs, "other jobs").finding(
                 Severity::Fail,
-                ErrorCode::OverlappingJobs,
-                "other jobs",
                 "job old writes s.t",
                 "one job",
                 "purge it",

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::merge::{EffectiveState, effective};
@@ -23,7 +23,7 @@ use crate::core::scope::fan_in::{Overlap, RowSubset};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 
-const OBJECT: &str = "circular replication";
+const LOOPS: Check<'static> = Check::new(ErrorCode::ReplicationLoop, "circular replication");
 /// Maximum number of rings named in one finding; the rest are only counted.
 const SHOWN_MAX: usize = 4;
 /// Maximum number of hops searched for one table. Without a limit, the search would never end if a cycle of jobs renamed the
@@ -322,13 +322,13 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         let expected = "tables that are replicated back under their original name, because a loop guard never applies a change \
          to the server where the change originated, even under a different table name";
         let fix = "exclude the table with [[exclude]], and replicate it with a job that has no loop guard";
-        return Finding::fail(ErrorCode::ReplicationLoop, OBJECT, describe_rings(job, &lost), expected, fix);
+        return LOOPS.fail(describe_rings(job, &lost), expected, fix);
     }
     if !open.is_empty() {
         return unguarded(job, open);
     }
     if guarded.is_empty() {
-        return Finding::ok(ErrorCode::ReplicationLoop, OBJECT, "no other job replicates the rows back");
+        return LOOPS.ok("no other job replicates the rows back");
     }
     let policy = spec.conflict_policy();
     let found = describe_rings(job, &guarded);
@@ -339,13 +339,9 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
          remain different on the two sites";
         let fix = "do one of the following: set `reverse_job` to the other job; remove `on_conflict` and `check`; or set `verify \
             = \"continuous\"` to detect such rows";
-        return Finding::warn(ErrorCode::ReplicationLoop, OBJECT, found, expected, fix);
+        return LOOPS.warn(found, expected, fix);
     }
-    Finding::ok(
-        ErrorCode::ReplicationLoop,
-        OBJECT,
-        format!("{found}; all of them have a loop guard"),
-    )
+    LOOPS.ok(format!("{found}; all of them have a loop guard"))
 }
 
 fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
@@ -360,10 +356,8 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         (Severity::Fail, closed)
     };
     let other = &named[0].jobs[0];
-    Finding::bad(
+    LOOPS.finding(
         severity,
-        ErrorCode::ReplicationLoop,
-        OBJECT,
         describe_rings(job, &named),
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
         format!(
@@ -407,13 +401,7 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[Oth
             table.source, from.0, from.1, to.0, to.1
         );
         let fix = "connect the servers in a one-way ring or in a star";
-        Some(Finding::fail(
-            ErrorCode::ReplicationLoop,
-            OBJECT,
-            found,
-            "a single path; otherwise each change would be applied twice",
-            fix,
-        ))
+        Some(LOOPS.fail(found, "a single path; otherwise each change would be applied twice", fix))
     })
 }
 

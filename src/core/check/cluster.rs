@@ -2,7 +2,7 @@
 //!
 //! Pure; fed by `actors::requests::check` with the roster and the peers' reports.
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::{ClockReading, Side};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
@@ -54,6 +54,7 @@ pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[
         Task::Sink => (ErrorCode::TargetReachability, "target"),
     };
     let object = format!("peers that reach the {side} {address}");
+    let check = Check::new(id, &object);
     let names: Vec<&str> = answers
         .iter()
         .filter(|one| one.fault.is_none())
@@ -69,13 +70,7 @@ pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[
         .collect();
     if names.is_empty() && !ranking.unresponsive.is_empty() {
         let fix = format!("restore the link to the {side}'s site, or start a peer there");
-        return Finding::fail(
-            id,
-            object,
-            ranking.unplaced_reason(task),
-            "at least one peer, preferably two",
-            fix,
-        );
+        return check.fail(ranking.unplaced_reason(task), "at least one peer, preferably two", fix);
     }
     if names.is_empty() {
         let found = if not_reaching.is_empty() {
@@ -87,17 +82,15 @@ pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[
             "fix the errors that the peers report, start a peer in the {side}'s network, or allow connections from one \
                  of these peers to {address}"
         );
-        return Finding::fail(id, object, found, "at least one peer, preferably two", fix);
+        return check.fail(found, "at least one peer, preferably two", fix);
     }
-    Finding::ok(id, object, names.join(", "))
+    check.ok(names.join(", "))
 }
 
 /// Returns a failure if the peers for the sink task are alive, but have no direct link to a peer for the source task.
 pub fn check_link(sinks: &Ranking) -> Option<Finding> {
     (sinks.is_cut_off() && sinks.unresponsive.is_empty()).then(|| {
-        Finding::fail(
-            ErrorCode::SinkPlacement,
-            "placement of the sink task",
+        Check::new(ErrorCode::SinkPlacement, "placement of the sink task").fail(
             sinks.unplaced_reason(Task::Sink),
             "a direct link between the peers of the two tasks",
             "allow incoming UDP on the peers' port in one of the two sites",
@@ -112,6 +105,7 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -
         Task::Sink => ErrorCode::SinkPlacement,
     };
     let object = format!("placement of the {} task", task.as_str());
+    let check = Check::new(id, &object);
     let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let able: Vec<String> = ranking
         .verdicts
@@ -128,7 +122,7 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -
         };
         let fix = "see `peer plan FILE`; raise `capacity` under [peer] in cluster.toml, end a drain, relax a constraint, or \
              start another peer";
-        return Finding::fail(id, object, found, expected, fix);
+        return check.fail(found, expected, fix);
     }
     if able.len() == 1 {
         let mut found = vec![Redactable::from(format!("{} only", able[0]))];
@@ -142,33 +136,30 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -
             1 => "start a second peer that satisfies the constraints and can log in to the database",
             _ => "fix the error on a second peer in the database's site, or start another peer there",
         };
-        return Finding::warn(
-            id,
-            object,
-            Redactable::join(&found, "; "),
-            "two eligible peers that can log in to the database",
-            fix,
-        )
-        .into_advice();
+        return check
+            .warn(
+                Redactable::join(&found, "; "),
+                "two eligible peers that can log in to the database",
+                fix,
+            )
+            .into_advice();
     }
-    Finding::ok(id, object, able.join(", "))
+    check.ok(able.join(", "))
 }
 
 /// Checks the clock skew of the two databases and the inspecting peers. Each reading is relative to the requesting peer's clock.
 pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Finding> {
-    let object = "clocks of databases and peers";
+    let check = Check::new(ErrorCode::ClockSkew, "clocks of databases and peers");
     let first = readings.iter().min_by_key(|(_, reading)| reading.ahead_us)?;
     let last = readings.iter().max_by_key(|(_, reading)| reading.ahead_us)?;
     let apart = last.1.ahead_us.abs_diff(first.1.ahead_us);
     let doubt = first.1.within_us.saturating_add(last.1.within_us);
     if apart.saturating_sub(doubt) <= SKEW_MAX_US {
-        return Some(Finding::ok(ErrorCode::ClockSkew, object, format!("{} apart", seconds(apart))));
+        return Some(check.ok(format!("{} apart", seconds(apart))));
     }
     let found = format!("{} is {} ahead of {}", last.0, seconds(apart), first.0);
     let fix = "synchronize the clocks of all machines with NTP (check with chronyc tracking or timedatectl)";
-    Some(Finding::warn(
-        ErrorCode::ClockSkew,
-        object,
+    Some(check.warn(
         found,
         "at most 1 s, because any clock difference distorts the reported lag by the same amount",
         fix,
@@ -181,9 +172,7 @@ fn seconds(microseconds: u64) -> String {
 
 /// Returns the finding for a database whose inspecting peer did not respond.
 pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
-    Finding::fail(
-        ErrorCode::SideNotChecked,
-        format!("check of the {side} through {peer}"),
+    Check::new(ErrorCode::SideNotChecked, &format!("check of the {side} through {peer}")).fail(
         reason,
         "an answer",
         "run the check again; `peer members` shows which peers are available",

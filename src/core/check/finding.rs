@@ -40,51 +40,51 @@ pub struct Finding {
     pub is_advice: bool,
 }
 
-impl Finding {
-    pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
+/// What is being checked: the code and the object that all outcomes of one check share.
+#[derive(Clone, Copy, Debug)]
+pub struct Check<'a> {
+    id: ErrorCode,
+    object: &'a str,
+}
+
+impl<'a> Check<'a> {
+    pub const fn new(id: ErrorCode, object: &'a str) -> Self {
+        Self { id, object }
+    }
+
+    pub fn ok(self, found: impl Into<String>) -> Finding {
         let found: String = found.into();
-        Self::bad(Severity::Ok, id, object, &found, &found, "")
+        self.finding(Severity::Ok, &found, &found, "")
     }
 
-    pub fn warn(
-        id: ErrorCode,
-        object: impl Into<String>,
-        found: impl Into<Redactable>,
-        expected: impl Into<String>,
-        fix: impl Into<Redactable>,
-    ) -> Self {
-        Self::bad(Severity::Warn, id, object, found, expected, fix)
+    pub fn warn(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Redactable>) -> Finding {
+        self.finding(Severity::Warn, found, expected, fix)
     }
 
-    pub fn fail(
-        id: ErrorCode,
-        object: impl Into<String>,
-        found: impl Into<Redactable>,
-        expected: impl Into<String>,
-        fix: impl Into<Redactable>,
-    ) -> Self {
-        Self::bad(Severity::Fail, id, object, found, expected, fix)
+    pub fn fail(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Redactable>) -> Finding {
+        self.finding(Severity::Fail, found, expected, fix)
     }
 
-    pub fn bad(
+    pub fn finding(
+        self,
         severity: Severity,
-        id: ErrorCode,
-        object: impl Into<String>,
         found: impl Into<Redactable>,
         expected: impl Into<String>,
         fix: impl Into<Redactable>,
-    ) -> Self {
-        Self {
-            id,
+    ) -> Finding {
+        Finding {
+            id: self.id,
             severity,
-            object: object.into(),
+            object: self.object.to_owned(),
             found: found.into(),
             expected: expected.into(),
             fix: fix.into(),
             is_advice: false,
         }
     }
+}
 
+impl Finding {
     #[must_use]
     pub fn into_advice(self) -> Self {
         Self { is_advice: true, ..self }
@@ -92,7 +92,7 @@ impl Finding {
 
     /// Converts a fault into a failed finding.
     pub fn from_fault(fault: Fault) -> Self {
-        Self::fail(fault.code, fault.object, fault.found, fault.expected, fault.fix)
+        Check::new(fault.code, &fault.object).fail(fault.found, fault.expected, fault.fix)
     }
 
     pub fn fault(&self) -> Fault {

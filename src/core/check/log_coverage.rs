@@ -1,6 +1,6 @@
 //! Whether the binary log of a source holds every change that a job needs (docs/algorithms/evidence.md#completeness).
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::printable::abbreviated_list;
 
@@ -53,10 +53,9 @@ impl LogSettings {
     }
 
     fn filters(&self, schemas: &[String], marks: Option<&str>) -> Finding {
-        let code = ErrorCode::BinlogFilter;
-        let object = "binlog filters of the source";
+        let check = Check::new(ErrorCode::BinlogFilter, "binlog filters of the source");
         if self.binlog_filter.is_empty() {
-            return Finding::ok(code, object, "none");
+            return check.ok("none");
         }
         let fix = "remove binlog-do-db and binlog-ignore-db from the server's options, and restart the server";
         let needed = schemas.iter().map(String::as_str).chain(marks);
@@ -67,19 +66,18 @@ impl LogSettings {
         if dropped.is_empty() {
             let found = "a binary log filter; if a session's default schema is filtered out, that session's schema changes and \
              TRUNCATE statements are not logged";
-            return Finding::warn(code, object, found, "no filter", fix);
+            return check.warn(found, "no filter", fix);
         }
         let found = format!(
             "a filter that keeps changes to {} out of the binary log",
             abbreviated_list(&dropped)
         );
         let fix = format!("{fix}. If the job has already run, {RECOVERY}");
-        Finding::fail(code, object, found, "every change in the binary log", fix)
+        check.fail(found, "every change in the binary log", fix)
     }
 
     fn check_replication(&self, marks: Option<&str>) -> Finding {
-        let code = ErrorCode::UnloggedReplication;
-        let object = "native replication into the source";
+        let check = Check::new(ErrorCode::UnloggedReplication, "native replication into the source");
         let (found, fix) = match marks {
             _ if self.has_unlogged_replication => (
                 "log_replica_updates = OFF".to_owned(),
@@ -89,9 +87,9 @@ impl LogSettings {
                 format!("a replication filter that ignores {schema}, where the loop guard stores its origin markers"),
                 format!("change the filter so that the replica applies {schema}, or read from the primary"),
             ),
-            _ => return Finding::ok(code, object, "none, or logged"),
+            _ => return check.ok("none, or logged"),
         };
-        Finding::fail(code, object, found, "every change in the binary log", fix)
+        check.fail(found, "every change in the binary log", fix)
     }
 }
 

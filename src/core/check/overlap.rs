@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job_pattern::JobPattern;
@@ -18,7 +18,7 @@ use crate::core::scope::matcher::{Matcher, may_map_to};
 use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
 
-const OBJECT: &str = "other jobs on the target";
+const OTHER_JOBS: Check<'static> = Check::new(ErrorCode::OverlappingJobs, "other jobs on the target");
 /// Maximum number of jobs named in one finding; the rest are only counted.
 const SHOWN_MAX: usize = 8;
 
@@ -166,16 +166,14 @@ pub(crate) fn findings(own: &[JobTableInfo], writers: &[OverlappingTable], visib
         } else {
             "other jobs write to the same tables, but either the keys cannot collide or merge = true is set"
         };
-        findings.push(Finding::ok(ErrorCode::OverlappingJobs, OBJECT, found));
+        findings.push(OTHER_JOBS.ok(found));
     }
     findings
 }
 
 /// Returns the finding that the target could not be queried, so that only the job table was checked.
 pub(crate) fn target_unavailable(reason: &str) -> Finding {
-    Finding::warn(
-        ErrorCode::OverlappingJobs,
-        OBJECT,
+    OTHER_JOBS.warn(
         format!("peer's meta tables on the target could not be checked: {reason}"),
         "access to the meta tables, which are the only record of other clusters' jobs",
         "run the check again when a peer can reach the target",
@@ -238,10 +236,8 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible:
     if clashes.len() > SHOWN_MAX {
         found.push(format!("{} more", clashes.len() - SHOWN_MAX));
     }
-    Some(Finding::bad(
+    Some(OTHER_JOBS.finding(
         severity,
-        ErrorCode::OverlappingJobs,
-        OBJECT,
         found.join(", "),
         "only one job per target table, unless the keys that the jobs write cannot collide",
         format!(

@@ -319,6 +319,7 @@ impl Checks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::finding::Check;
 
     #[test]
     fn clock_reading_uses_round_trip_midpoint() {
@@ -333,7 +334,7 @@ mod tests {
 
     #[test]
     fn database_failure_blocks_submit_but_missing_peer_does_not() {
-        let bad = |severity| Finding::bad(severity, ErrorCode::DatabaseLogin, "o", "f", "e", "x");
+        let bad = |severity| Check::new(ErrorCode::DatabaseLogin, "o").finding(severity, "f", "e", "x");
         let mut checks = Checks::default();
         checks.add(Side::Cluster, "", [bad(Severity::Fail)]);
         assert!(!checks.is_ok() && checks.refusals().is_empty());
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn existing_job_skips_initial_checks() {
-        let bad = |id| Finding::bad(Severity::Fail, id, "o", "f", "e", "x");
+        let bad = |id| Check::new(id, "o").finding(Severity::Fail, "f", "e", "x");
         let mut checks = Checks::default();
         checks.add(
             Side::Source,
@@ -365,7 +366,7 @@ mod tests {
         let check = CheckLine {
             side: Side::Source,
             peer: "sh-1".into(),
-            finding: Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON"),
+            finding: Check::new(ErrorCode::BinlogDisabled, "log_bin").ok("ON"),
         };
         let json = serde_json::to_value(&check).expect("json");
         assert_eq!(

@@ -3,7 +3,7 @@
 use itertools::Itertools;
 
 use crate::config::secrets;
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::check::report::ConnectFailure;
 use crate::core::disposition::Disposition;
@@ -21,9 +21,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::binlog_end;
 
-/// The error code of a check, and the name of the object that it checks.
-pub(super) type CheckName = (ErrorCode, &'static str);
-
 /// Connects to the database. On failure, adds a finding and returns `None`.
 pub(in crate::mysql) async fn connect_checked(
     endpoint: &DatabaseSpec,
@@ -31,10 +28,11 @@ pub(in crate::mysql) async fn connect_checked(
     findings: &mut Vec<Finding>,
 ) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
+    let check = Check::new(ErrorCode::DatabaseLogin, &object);
     let session = match Session::connect(endpoint).await {
         Ok(session) => session,
         Err(Error::Unsuitable { found, .. }) => {
-            findings.push(Finding::ok(ErrorCode::DatabaseLogin, &object, "the server responds"));
+            findings.push(check.ok("the server responds"));
             findings.push(unsupported(side, &found));
             return None;
         }
@@ -42,15 +40,11 @@ pub(in crate::mysql) async fn connect_checked(
             let expected = format!("a login as `{}`", endpoint.user);
             let found = error.message();
             let fix = error.fix();
-            findings.push(Finding::fail(ErrorCode::DatabaseLogin, object, found, expected, fix));
+            findings.push(check.fail(found, expected, fix));
             return None;
         }
     };
-    findings.push(Finding::ok(
-        ErrorCode::DatabaseLogin,
-        &object,
-        format!("server {}", session.server_uuid()),
-    ));
+    findings.push(check.ok(format!("server {}", session.server_uuid())));
     Some(session)
 }
 
@@ -76,27 +70,22 @@ pub fn connect_failure(error: &Error) -> ConnectFailure {
 /// Checks that the connection is encrypted or local to this machine.
 pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
     let object = format!("connection to the {side}");
+    let check = Check::new(ErrorCode::UnencryptedConnection, &object);
     let status = session
         .first::<(String, String)>("SHOW SESSION STATUS LIKE 'Ssl_version'")
         .await?;
     let protocol = status.map(|(_, value)| value).unwrap_or_default();
     if !protocol.is_empty() {
-        return Ok(Finding::ok(ErrorCode::UnencryptedConnection, object, protocol));
+        return Ok(check.ok(protocol));
     }
     if is_loopback(&endpoint.host) {
-        return Ok(Finding::ok(
-            ErrorCode::UnencryptedConnection,
-            object,
-            "not encrypted, but on the same machine",
-        ));
+        return Ok(check.ok("not encrypted, but on the same machine"));
     }
     let fix = format!(
         "set tls = \"required\" under [{}] in the job; the server must support TLS",
         section(side)
     );
-    Ok(Finding::warn(
-        ErrorCode::UnencryptedConnection,
-        object,
+    Ok(check.warn(
         "not encrypted",
         "TLS, because rows and the password hash cross the network",
         fix,
@@ -107,11 +96,10 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
 /// the server asks for it, which happens after each restart. Returns `None` if no password is in use.
 pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
     let object = format!("identity of the {side}");
+    let check = Check::new(ErrorCode::ServerIdentity, &object);
     Some(match session.identity()? {
-        Identity::Proven => Finding::ok(ErrorCode::ServerIdentity, object, "verified by its certificate"),
-        Identity::Unproven { certificate, secret } => Finding::warn(
-            ErrorCode::ServerIdentity,
-            object,
+        Identity::Proven => check.ok("verified by its certificate"),
+        Identity::Unproven { certificate, secret } => check.warn(
             "not verified: after a restart the server will ask for the actual password, which peer will not send",
             "a pinned certificate (in the secret, or in the job if the job contains the password)",
             pin_fix(certificate.as_deref(), secret.as_deref()),
@@ -130,14 +118,13 @@ fn section(side: &str) -> &'static str {
 /// Checks that the password is not written in the job itself, because every peer stores a copy of the job on disk.
 pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Finding {
     let object = format!("password for the {side}");
+    let check = Check::new(ErrorCode::PasswordInJob, &object);
     let first_step = match spec.imported {
         Some(_) => "DTLE's format has no secrets, so convert the file with `peer convert FILE > job.toml`. In job.toml, ",
         None => "",
     };
     match &endpoint.password {
-        Secret::Text(text) if !text.is_empty() => Finding::warn(
-            ErrorCode::PasswordInJob,
-            object,
+        Secret::Text(text) if !text.is_empty() => check.warn(
             "in plain text in the job, and every peer stores a copy of the job",
             "a secret, stored only on the machines that log in",
             format!(
@@ -148,14 +135,12 @@ pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Find
                 if section(side) == "sink" { " --use write" } else { "" }
             ),
         ),
-        Secret::Text(_) => Finding::warn(
-            ErrorCode::PasswordInJob,
-            object,
+        Secret::Text(_) => check.warn(
             format!("`{}` has no password", endpoint.user),
             "an account with a password",
             format!("ALTER USER {} IDENTIFIED BY '…'", quote::text(&endpoint.user)),
         ),
-        Secret::Named(_) => Finding::ok(ErrorCode::PasswordInJob, object, "not stored in the job"),
+        Secret::Named(_) => check.ok("not stored in the job"),
     }
 }
 
@@ -166,24 +151,19 @@ pub(in crate::mysql) async fn check_version(side: &str, session: &mut Session) -
         Hosting::SelfManaged => session.version().to_owned(),
         hosting => format!("{} on {hosting}", session.version()),
     };
-    Ok(Finding::ok(ErrorCode::ServerVersion, format!("version of {side}"), found))
+    Ok(Check::new(ErrorCode::ServerVersion, &format!("version of {side}")).ok(found))
 }
 
 fn unsupported(side: &str, version: &str) -> Finding {
     let fix = "upgrade the server; or replicate it to a server of a supported version, and point the job at that replica";
-    Finding::fail(
-        ErrorCode::ServerVersion,
-        format!("version of {side}"),
-        version,
-        SUPPORTED,
-        fix,
-    )
+    Check::new(ErrorCode::ServerVersion, &format!("version of {side}")).fail(version, SUPPORTED, fix)
 }
 
 /// Checks that the account may read the binlog. If XA is used, also checks that the account may list prepared transactions,
 /// because a copy would otherwise miss their rows.
 pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
     let object = format!("privileges of `{}` on the source", endpoint.user);
+    let check = Check::new(ErrorCode::SourcePrivileges, &object);
     let of_xa = is_xa_used.then_some("XA_RECOVER_ADMIN");
     let needed: Vec<&str> = BINLOG_PRIVILEGES.into_iter().chain(of_xa).collect();
     let missing: Vec<_> = needed
@@ -192,30 +172,19 @@ pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSp
         .filter(|privilege| !grants.has_global(privilege))
         .collect();
     if missing.is_empty() {
-        return Finding::ok(ErrorCode::SourcePrivileges, object, needed.join(", "));
+        return check.ok(needed.join(", "));
     }
     let missing = missing.join(", ");
     let fix = grant(&missing, "*.*", grants);
-    Finding::fail(
-        ErrorCode::SourcePrivileges,
-        object,
-        format!("no {missing}"),
-        needed.join(", "),
-        fix,
-    )
+    check.fail(format!("no {missing}"), needed.join(", "), fix)
 }
 
 /// Checks that the account can read the current binlog position.
 pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Finding {
-    let object = "binlog position of the source";
+    let check = Check::new(ErrorCode::BinlogPosition, "binlog position of the source");
     match binlog_end(session).await {
-        Ok(end) => Finding::ok(ErrorCode::BinlogPosition, object, format!("{}:{}", end.file, end.offset)),
-        Err(error) => refused(
-            ErrorCode::BinlogPosition,
-            object,
-            &error,
-            grant("REPLICATION CLIENT", "*.*", grants),
-        ),
+        Ok(end) => check.ok(format!("{}:{}", end.file, end.offset)),
+        Err(error) => refused(check, &error, grant("REPLICATION CLIENT", "*.*", grants)),
     }
 }
 
@@ -223,6 +192,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
 pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
     let endpoint = spec.sink.endpoint();
     let object = format!("privileges of `{}` on schema `{schema}` of the target", endpoint.user);
+    let check = Check::new(ErrorCode::TargetPrivileges, &object);
     let lacks = |privilege: &&str| {
         let is_on_all = grants.has(privilege, schema);
         let is_on_each = !tables.is_empty() && tables.iter().all(|table| grants.has_on_table(privilege, table));
@@ -231,7 +201,7 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
     let rows: Vec<&str> = ROW_PRIVILEGES.into_iter().filter(lacks).collect();
     let definitions: Vec<&str> = DEFINITION_PRIVILEGES.into_iter().filter(lacks).collect();
     if rows.is_empty() && definitions.is_empty() {
-        return Finding::ok(ErrorCode::TargetPrivileges, object, "all required privileges");
+        return check.ok("all required privileges");
     }
     // If TRIGGER is the only missing privilege, the trigger check reports it. If others are missing too, TRIGGER is included
     // here, so that a single GRANT fixes everything.
@@ -244,20 +214,13 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
     let severity = if is_certain { Severity::Fail } else { Severity::Warn };
     let expected = [ROW_PRIVILEGES.as_slice(), &DEFINITION_PRIVILEGES].concat().join(", ");
     let fix = grant(&missing, &grants.scope(schema), grants);
-    Finding::bad(
-        severity,
-        ErrorCode::TargetPrivileges,
-        object,
-        format!("no {missing}"),
-        expected,
-        fix,
-    )
+    check.finding(severity, format!("no {missing}"), expected, fix)
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.
-pub(in crate::mysql) fn inconclusive(severity: Severity, id: ErrorCode, object: &str, hidden: &str, fix: String) -> Finding {
+pub(in crate::mysql) fn inconclusive(check: Check<'_>, severity: Severity, hidden: &str, fix: String) -> Finding {
     let expected = format!("the privilege to see {hidden}");
-    Finding::bad(severity, id, object, "not visible to this account", expected, fix)
+    check.finding(severity, "not visible to this account", expected, fix)
 }
 
 /// Returns the `GRANT` statement that gives the session's account the missing privileges.
@@ -267,20 +230,18 @@ pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> St
 }
 
 /// Converts the error of a refused statement into a finding.
-pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix: impl Into<Redactable>) -> Finding {
+pub(in crate::mysql) fn refused(check: Check<'_>, error: &Error, fix: impl Into<Redactable>) -> Finding {
     let (found, expected) = match error {
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
         other => (other.message(), "a successful response".to_owned()),
     };
-    Finding::fail(id, object, found, expected, fix)
+    check.fail(found, expected, fix)
 }
 
 /// Handles the outcome of a check that needs extra privileges: a refusal by the server becomes a warning instead of an error.
-pub(super) fn tolerate_denied((id, object): CheckName, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
+pub(super) fn tolerate_denied(check: Check<'_>, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
     match outcome {
-        Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![Finding::warn(
-            id,
-            object,
+        Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![check.warn(
             redactable!("the check could not be run: {}", error.message()),
             "a check that runs without errors",
             error.fix(),

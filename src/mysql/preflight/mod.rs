@@ -52,56 +52,47 @@ const CLOCK_READINGS: usize = 3;
 pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let spec = &question.spec;
     let mut report = CheckReport::default();
+    let findings = &mut report.findings;
     let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
         Ok(endpoint) => endpoint,
         Err(error) => {
-            report.findings.push(Finding::from_fault(error.fault()));
+            findings.push(Finding::from_fault(error.fault()));
             return Ok(report);
         }
     };
-    report.findings.push(access::check_secret(spec, endpoint, "source"));
-    let Some(mut session) = access::connect_checked(endpoint, "source", &mut report.findings).await else {
+    findings.push(access::check_secret(spec, endpoint, "source"));
+    let Some(mut session) = access::connect_checked(endpoint, "source", findings).await else {
         return Ok(report);
     };
     session::prepare(&mut session).await?;
     report.clock = Some(read_clock(&mut session, now_us).await?);
     let tls = access::check_tls(&mut session, endpoint, "source").await?;
-    report.findings.push(tls);
-    report.findings.extend(access::check_identity(&session, "source"));
-    let (grants, tables) = check_source_basics(&mut session, spec, &mut report.findings).await?;
+    findings.push(tls);
+    findings.extend(access::check_identity(&session, "source"));
+    let (grants, tables) = check_source_basics(&mut session, spec, findings).await?;
     let upstream = other_jobs::upstream(&mut session, &tables.chosen, None).await?;
     if !endpoint.ignores_binlog {
-        report
-            .findings
-            .push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
-        binlog_details(&mut session, spec, &tables.chosen, &mut report.findings).await?;
+        findings.push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
+        binlog_details(&mut session, spec, &tables.chosen, findings).await?;
     }
-    source_details(&mut session, spec, &tables, &grants, &mut report.findings).await?;
-    report
-        .findings
-        .extend(source_values::check(&mut session, &tables.generated).await?);
-    report
-        .findings
-        .push(source_sizes::check_keyless(&mut session, spec, &tables).await?);
-    report
-        .findings
-        .push(source_sizes::check_history(&mut session, spec, &grants).await?);
+    source_details(&mut session, spec, &tables, &grants, findings).await?;
+    findings.extend(source_values::check(&mut session, &tables.generated).await?);
+    findings.push(source_sizes::check_keyless(&mut session, spec, &tables).await?);
+    findings.push(source_sizes::check_history(&mut session, spec, &grants).await?);
     if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
         let start = source_server::check_start(&mut session, spec, endpoint, own).await;
         let start = access::tolerate_denied(source_server::START, start)?;
         let is_reachable = start.iter().all(|finding| finding.severity == Severity::Ok);
-        report.findings.extend(start);
+        findings.extend(start);
         // A job that is running has followed the schema changes since its start.
         if is_reachable && spec.source.start.is_explicit() && !question.is_known {
             let changed = source_server::check_start_definitions(spec, endpoint, own, &tables.chosen).await;
-            report.findings.extend(changed);
+            findings.extend(changed);
         }
         let replicas = source_replicas::check(&mut session, own, question.is_known).await;
-        report
-            .findings
-            .extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
+        findings.extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
     }
-    report.findings.extend(standbys::check(&mut session, spec, endpoint).await);
+    findings.extend(standbys::check(&mut session, spec, endpoint).await);
     let server = pair::facts(&mut session).await?;
     session.close().await;
     report.source = Some(bounded(SourceFacts {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::apply::concurrent::is_newest_column;
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::{ServerFacts, SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
@@ -68,50 +68,32 @@ pub(in crate::mysql) async fn check(
 /// Fails if source and target are the same server, where every change would loop. The caller must have connected to both servers
 /// to obtain their UUIDs.
 pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
-    let object = "source and target";
+    let check = Check::new(ErrorCode::SameServer, "source and target");
     if source_uuid == target_uuid {
         let found = format!("the same server, {source_uuid}");
-        return Finding::fail(
-            ErrorCode::SameServer,
-            object,
-            found,
-            "two different servers",
-            "correct one of the two endpoints in the job",
-        );
+        return check.fail(found, "two different servers", "correct one of the two endpoints in the job");
     }
-    Finding::ok(ErrorCode::SameServer, object, "two different servers")
+    check.ok("two different servers")
 }
 
 /// Fails if source and target have the same address. `check_pair` detects one server under two different addresses.
 pub(in crate::mysql) fn check_endpoints(spec: &JobSpec) -> Finding {
     let source = &spec.source.endpoint;
     let target = spec.sink.endpoint();
-    let object = "endpoints of source and target";
+    let check = Check::new(ErrorCode::SameAddress, "endpoints of source and target");
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);
-        return Finding::fail(
-            ErrorCode::SameAddress,
-            object,
-            found,
-            "two different servers",
-            "correct one of the two endpoints in the job",
-        );
+        return check.fail(found, "two different servers", "correct one of the two endpoints in the job");
     }
-    Finding::ok(ErrorCode::SameAddress, object, "two different addresses")
+    check.ok("two different addresses")
 }
 
 fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Finding {
-    let object = "server_id of source and target";
+    let check = Check::new(ErrorCode::DuplicateServerId, "server_id of source and target");
     if source.id != target.id {
-        return Finding::ok(
-            ErrorCode::DuplicateServerId,
-            object,
-            format!("{} and {}", source.id, target.id),
-        );
+        return check.ok(format!("{} and {}", source.id, target.id));
     }
-    Finding::warn(
-        ErrorCode::DuplicateServerId,
-        object,
+    check.warn(
         format!("both {}", source.id),
         "different values, because if one server ever replicates from the other, the replica skips events with its own server_id",
         format!(
@@ -130,9 +112,11 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
         source_step == target_step && source_offset != target_offset && source_offset.max(target_offset) <= source_step;
     let mut definitions = source.tables.iter().filter_map(|table| table.definition.as_ref());
     (!are_apart && definitions.any(|table| table.columns.iter().any(|column| column.is_auto_increment))).then(|| {
-        Finding::warn(ErrorCode::KeyCollisionRisk,
-            "auto_increment of source and target",
-            format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
+        let found = format!(
+            "increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"
+        );
+        Check::new(ErrorCode::KeyCollisionRisk, "auto_increment of source and target").warn(
+            found,
             "the same increment and different offsets: otherwise both sites may generate the same key for different rows",
             "SET PERSIST auto_increment_increment = 2, auto_increment_offset = 1; -- on the first site; use offset 2 on the \
              second site",
@@ -150,15 +134,8 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
             .filter(|table| concerns(table))
             .map(|table| table.source.to_string())
             .collect();
-        (!names.is_empty()).then(|| {
-            Finding::warn(
-                ErrorCode::UnresolvableConflicts,
-                object,
-                abbreviated_list(&names),
-                expected,
-                fix,
-            )
-        })
+        (!names.is_empty())
+            .then(|| Check::new(ErrorCode::UnresolvableConflicts, object).warn(abbreviated_list(&names), expected, fix))
     };
     let unique_keys = |table: &TableFacts| {
         table
@@ -195,18 +172,12 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
 }
 
 fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
-    let object = "versions of source and target";
+    let check = Check::new(ErrorCode::TargetOlderThanSource, "versions of source and target");
     let flavors = Flavor::new(&target.version).zip(Flavor::new(&source.version));
     if !flavors.is_some_and(|(target, source)| target.is_older_than(source)) {
-        return Finding::ok(
-            ErrorCode::TargetOlderThanSource,
-            object,
-            format!("{} to {}", source.version, target.version),
-        );
+        return check.ok(format!("{} to {}", source.version, target.version));
     }
-    Finding::warn(
-        ErrorCode::TargetOlderThanSource,
-        object,
+    check.warn(
         format!("{} to {}, which is older", source.version, target.version),
         "a target that is not older than the source, because an older server may not support a definition, type or collation",
         "upgrade the target",
@@ -214,13 +185,11 @@ fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
 }
 
 fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Finding {
-    let object = "max_allowed_packet of the target";
+    let check = Check::new(ErrorCode::TargetPacketSize, "max_allowed_packet of the target");
     if target.max_allowed_packet >= source.max_allowed_packet {
-        return Finding::ok(ErrorCode::TargetPacketSize, object, target.max_allowed_packet.to_string());
+        return check.ok(target.max_allowed_packet.to_string());
     }
-    Finding::warn(
-        ErrorCode::TargetPacketSize,
-        object,
+    check.warn(
         target.max_allowed_packet.to_string(),
         format!(
             "{}, as on the source: otherwise the target may reject the largest rows",
@@ -232,10 +201,10 @@ fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> 
 
 /// Checks `lower_case_table_names`, because a case-insensitive target may map two source tables to the same name.
 fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
-    let object = "lower_case_table_names of source and target";
+    let check = Check::new(ErrorCode::NameCaseMismatch, "lower_case_table_names of source and target");
     let here = source.server.lower_case_table_names;
     let there = target.lower_case_table_names;
-    let same = |found: String| Finding::ok(ErrorCode::NameCaseMismatch, object, found);
+    let same = |found: String| check.ok(found);
     let found = format!("{here} on the source, {there} on the target");
     let mut folded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for table in &source.tables {
@@ -244,9 +213,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     }
     let clashing: Vec<String> = folded.values().filter(|names| names.len() > 1).flatten().cloned().collect();
     if there != 0 && !clashing.is_empty() {
-        return Finding::fail(
-            ErrorCode::NameCaseMismatch,
-            object,
+        return check.fail(
             format!("{found}, where {} refer to the same table", list(&clashing)),
             "names that differ in more than letter case",
             "use `to` in the table's entry to give one of the tables a different name on the target",
@@ -259,9 +226,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     if !has_upper {
         return same(format!("{found}; every name is in lower case"));
     }
-    Finding::warn(
-        ErrorCode::NameCaseMismatch,
-        object,
+    check.warn(
         found,
         "the same value on both servers, or only lowercase schema and table names; otherwise a statement from the source may \
          name a table that the target cannot find",
@@ -272,7 +237,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
 
 /// Checks that the target supports all collations that the tables use.
 async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result<Finding, Error> {
-    let object = "collations of the tables";
+    let check = Check::new(ErrorCode::MissingCollation, "collations of the tables");
     let mut needed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for table in &source.tables {
         let of_columns = table.columns.iter().filter_map(|column| column.collation.clone());
@@ -287,11 +252,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
     let known: BTreeSet<String> = known.iter().map(|name| modern_name(name)).collect();
     let missing: Vec<(&String, &BTreeSet<String>)> = needed.iter().filter(|(name, _)| !known.contains(*name)).collect();
     if missing.is_empty() {
-        return Ok(Finding::ok(
-            ErrorCode::MissingCollation,
-            object,
-            format!("{}, all supported by the target", needed.len()),
-        ));
+        return Ok(check.ok(format!("{}, all supported by the target", needed.len())));
     }
     let texts: Vec<String> = missing
         .iter()
@@ -309,9 +270,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
             )
         })
         .collect();
-    Ok(Finding::fail(
-        ErrorCode::MissingCollation,
-        object,
+    Ok(check.fail(
         format!("the target does not support {}", list(&texts)),
         "collations that both servers support",
         format!("{}; -- on the source; or upgrade the target", fix.join("; ")),
@@ -321,7 +280,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
 /// Compares the default collations of the schemas, which tables created later inherit. A target schema that already has
 /// tables keeps its default, because somebody may have chosen it deliberately.
 async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Finding, Error> {
-    let object = "default collations of the schemas";
+    let check = Check::new(ErrorCode::SchemaCollation, "default collations of the schemas");
     let flavor = session.flavor();
     let sql = "SELECT s.SCHEMA_NAME, s.DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA AS s \
                WHERE EXISTS (SELECT 1 FROM information_schema.TABLES AS t WHERE t.TABLE_SCHEMA = s.SCHEMA_NAME)";
@@ -336,11 +295,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
         .filter_map(|table| Some((&table.target.schema, table.schema_collation.as_ref()?)));
     let other: BTreeMap<&String, &String> = wanted.filter(differs).collect();
     if other.is_empty() {
-        return Ok(Finding::ok(
-            ErrorCode::SchemaCollation,
-            object,
-            "the same as on the source, or the job will set them when it creates the schemas",
-        ));
+        return Ok(check.ok("the same as on the source, or the job will set them when it creates the schemas"));
     }
     let found: Vec<String> = other.keys().map(|schema| format!("{schema} {}", there[*schema])).collect();
     let expected: Vec<String> = other.iter().map(|(schema, wanted)| format!("{schema} {wanted}")).collect();
@@ -348,9 +303,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
         .iter()
         .map(|(schema, wanted)| format!("ALTER DATABASE {} COLLATE {wanted}", quote::identifier(schema)))
         .collect();
-    Ok(Finding::warn(
-        ErrorCode::SchemaCollation,
-        object,
+    Ok(check.warn(
         list(&found),
         format!("the same as on the source, {}", list(&expected)),
         format!("{}; -- on the target", fix.join("; ")),
@@ -361,7 +314,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
 /// their original session. For `SYSTEM` and for zones with a constant offset, the offset alone is enough. A named zone with
 /// daylight saving time must be known to the target.
 async fn check_zone(session: &mut Session, source: &ServerFacts, target: &ServerFacts) -> Result<Finding, Error> {
-    let object = "time_zone of source and target";
+    let check = Check::new(ErrorCode::TargetTimeZone, "time_zone of source and target");
     let zone = &source.time_zone;
     let found = format!(
         "{zone} on the source, {} from UTC now; {} on the target",
@@ -373,11 +326,9 @@ async fn check_zone(session: &mut Session, source: &ServerFacts, target: &Server
         quote::text(zone)
     );
     if zone == "SYSTEM" || source.steady_offset.is_some() || session.first::<bool>(sql).await? == Some(true) {
-        return Ok(Finding::ok(ErrorCode::TargetTimeZone, object, found));
+        return Ok(check.ok(found));
     }
-    Ok(Finding::warn(
-        ErrorCode::TargetTimeZone,
-        object,
+    Ok(check.warn(
         format!("{zone} on the source, which the target does not know"),
         "a time zone that both servers know, because the target rejects statements from sessions in an unknown time zone",
         "load the time zone tables on the target: mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql",

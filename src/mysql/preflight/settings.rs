@@ -1,7 +1,7 @@
 //! Checks the source variables that determine what the binary log contains. Each finding includes the statement that corrects the
 //! variable.
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::stream::transaction_set::PositionForm;
@@ -80,17 +80,18 @@ pub(super) async fn check_checksum(session: &mut Session) -> Result<Finding, Err
 
 async fn check_setting(session: &mut Session, setting: &Setting) -> Result<Finding, Error> {
     let Setting { id, name, expected, .. } = *setting;
+    let check = Check::new(id, name);
     // If the server lacks the variable, it behaves as if the variable had the expected value. That value was the default when the
     // variable was introduced.
     let Some(found) = global(session, name).await? else {
-        return Ok(Finding::ok(id, name, "not known to this server"));
+        return Ok(check.ok("not known to this server"));
     };
     if found.eq_ignore_ascii_case(expected) {
-        return Ok(Finding::ok(id, name, if found.is_empty() { "none" } else { expected }));
+        return Ok(check.ok(if found.is_empty() { "none" } else { expected }));
     }
     let fix = fix(setting, session.flavor());
     let expected = if expected.is_empty() { "none" } else { expected };
-    Ok(Finding::bad(setting.severity, id, name, found, expected, fix))
+    Ok(check.finding(setting.severity, found, expected, fix))
 }
 
 fn fix(setting: &Setting, flavor: Flavor) -> String {
@@ -145,8 +146,9 @@ pub(in crate::mysql) fn check_two_way_target(flavor: Flavor, form: PositionForm)
 
 fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionForm) -> Finding {
     let object = format!("positions of the {side}");
+    let check = Check::new(ErrorCode::GtidMode, &object);
     let (found, fix) = match form {
-        PositionForm::Gtids => return Finding::ok(ErrorCode::GtidMode, object, "GTIDs"),
+        PositionForm::Gtids => return check.ok("GTIDs"),
         PositionForm::Domains => ("MariaDB's GTIDs", "remove that feature from the job".to_owned()),
         PositionForm::File => (
             "file and offset, without GTIDs",
@@ -154,13 +156,13 @@ fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionFor
         ),
     };
     if features.is_empty() {
-        return Finding::ok(ErrorCode::GtidMode, object, found);
+        return check.ok(found);
     }
     let expected = format!(
         "MySQL GTIDs from the start of the job, which are required for {}",
         features.join(" and ")
     );
-    Finding::fail(ErrorCode::GtidMode, object, format!("{found}, on {flavor}"), expected, fix)
+    check.fail(format!("{found}, on {flavor}"), expected, fix)
 }
 
 /// Returns a global variable as text; `None` if the server does not have it.

@@ -1,13 +1,12 @@
 //! Checks whether another replica already uses the server ID or UUID with which the job would read the source's binlog.
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::ReplicaIds;
 use crate::core::error_code::ErrorCode;
 use crate::mysql::error::Error;
-use crate::mysql::preflight::access::CheckName;
 use crate::mysql::session::Session;
 
-pub(super) const REPLICAS: CheckName = (ErrorCode::ReplicaIdCollision, "replicas of the source");
+pub(super) const REPLICAS: Check<'static> = Check::new(ErrorCode::ReplicaIdCollision, "replicas of the source");
 
 struct Replica {
     server_id: u32,
@@ -19,21 +18,13 @@ struct Replica {
 /// with the same server ID cannot be told apart. `is_known` means that the job already exists, so a replica with its UUID is
 /// assumed to be the job's own reader.
 pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: bool) -> Result<Vec<Finding>, Error> {
-    let (id, object) = REPLICAS;
     let replicas = replicas(session).await?;
     let ReplicaIds { server_id, uuid } = own;
-    let is_same = |replica: &&Replica| replica.uuid.eq_ignore_ascii_case(uuid);
-    if replicas.iter().any(|replica| is_same(&replica)) {
+    if replicas.iter().any(|replica| replica.uuid.eq_ignore_ascii_case(uuid)) {
         if is_known {
-            return Ok(vec![Finding::ok(
-                id,
-                object,
-                "the job's own binlog reader is connected as a replica",
-            )]);
+            return Ok(vec![REPLICAS.ok("the job's own binlog reader is connected as a replica")]);
         }
-        return Ok(vec![Finding::fail(
-            id,
-            object,
+        return Ok(vec![REPLICAS.fail(
             format!("a replica already uses the UUID {uuid}, which the job would use to read the binary log"),
             "no replica with that UUID, because the server disconnects the older of two replicas with the same UUID, so the job \
              and the replica would reconnect endlessly",
@@ -42,15 +33,9 @@ pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: boo
         )]);
     }
     let Some(other) = replicas.iter().find(|replica| replica.server_id == *server_id) else {
-        return Ok(vec![Finding::ok(
-            id,
-            object,
-            format!("none uses the job's server_id {server_id}"),
-        )]);
+        return Ok(vec![REPLICAS.ok(format!("none uses the job's server_id {server_id}"))]);
     };
-    Ok(vec![Finding::warn(
-        id,
-        object,
+    Ok(vec![REPLICAS.warn(
         format!(
             "{} has server_id {server_id}, which the job would use to read the binary log",
             other.place

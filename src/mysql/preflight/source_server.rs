@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::core::check::circular::Upstream;
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::report::ReplicaIds;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
@@ -16,7 +16,7 @@ use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::grants::Grants;
-use crate::mysql::preflight::access::{CheckName, grant, inconclusive, refused};
+use crate::mysql::preflight::access::{grant, inconclusive, refused};
 use crate::mysql::preflight::other_jobs::meta_schemas;
 use crate::mysql::preflight::settings::global_number;
 use crate::mysql::preflight::source_sizes::table_bytes;
@@ -33,9 +33,9 @@ use crate::mysql::suggested_sql::end_prepared;
 
 /// Time allowed for reading the binary log after the start position. A whole check must finish within seconds.
 const LOG_SCAN_TIMEOUT: Duration = Duration::from_secs(3);
-pub(super) const RETENTION: CheckName = (ErrorCode::BinlogRetention, "retention of the binary log");
-pub(super) const START: CheckName = (ErrorCode::StartPosition, "start of the job");
-pub(super) const PREPARED: CheckName = (ErrorCode::PreparedXa, "prepared XA transactions of the source");
+pub(super) const RETENTION: Check<'static> = Check::new(ErrorCode::BinlogRetention, "retention of the binary log");
+pub(super) const START: Check<'static> = Check::new(ErrorCode::StartPosition, "start of the job");
+pub(super) const PREPARED: Check<'static> = Check::new(ErrorCode::PreparedXa, "prepared XA transactions of the source");
 
 /// Assumed rate of an unthrottled copy, in bytes per second. A conservative estimate, based on two small servers on a 100 Mbit/s
 /// link.
@@ -44,22 +44,19 @@ const COPY_BYTES_PER_S: u64 = 10_000_000;
 const RETENTION_MIN_S: u64 = 12 * 3600;
 
 pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Error> {
-    let object = "server_id of the source";
+    let check = Check::new(ErrorCode::SourceServerId, "server_id of the source");
     Ok(match global_number(session, "server_id").await?.unwrap_or(0) {
-        0 => Finding::fail(
-            ErrorCode::SourceServerId,
-            object,
+        0 => check.fail(
             "0",
             "a unique, nonzero value, because a server with server_id = 0 refuses connections that read its binary log",
             session.flavor().advice("server_id", 1001),
         ),
-        own => Finding::ok(ErrorCode::SourceServerId, object, own.to_string()),
+        own => check.ok(own.to_string()),
     })
 }
 
 /// Checks that the source keeps its binlog for longer than the copy takes.
 pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, tables: &[TableName]) -> Result<Vec<Finding>, Error> {
-    let object = RETENTION.1;
     let bytes = match spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly => table_bytes(session, tables).await?,
         StartPoint::Now | StartPoint::Gtid(_) | StartPoint::File(_) | StartPoint::Time(_) => 0,
@@ -83,7 +80,7 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
         ),
     };
     if severity == Severity::Ok {
-        return Ok(vec![Finding::ok(RETENTION.0, object, found)]);
+        return Ok(vec![RETENTION.ok(found)]);
     }
     let fix = if flavor.has_variable("binlog_expire_logs_seconds") || hosting != Hosting::SelfManaged {
         flavor.advice("binlog_expire_logs_seconds", wanted)
@@ -91,10 +88,8 @@ pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, table
         flavor.advice("expire_logs_days", wanted.div_ceil(86_400))
     };
     let copy = copy_seconds(bytes, spec.link.rate_bytes);
-    Ok(vec![Finding::bad(
+    Ok(vec![RETENTION.finding(
         severity,
-        RETENTION.0,
-        object,
         found,
         format!(
             "{wanted} s or more, because copying {} MB takes about {copy} s, and the binary logs must also outlast any outage",
@@ -125,11 +120,10 @@ pub(super) async fn check_start(
     database: &DatabaseSpec,
     own: &ReplicaIds,
 ) -> Result<Vec<Finding>, Error> {
-    let object = START.1;
     match &spec.source.start {
-        StartPoint::Snapshot | StartPoint::SnapshotOnly => Ok(vec![Finding::ok(START.0, object, "a copy")]),
-        StartPoint::Now => Ok(vec![Finding::ok(START.0, object, "the current position")]),
-        StartPoint::Gtid(set) => Ok(vec![check_set(session, object, set).await?]),
+        StartPoint::Snapshot | StartPoint::SnapshotOnly => Ok(vec![START.ok("a copy")]),
+        StartPoint::Now => Ok(vec![START.ok("the current position")]),
+        StartPoint::Gtid(set) => Ok(vec![check_set(session, set).await?]),
         StartPoint::Time(seconds) => {
             let reader = &reader_for_check(own);
             Ok(vec![match (TimeSearch {
@@ -141,8 +135,8 @@ pub(super) async fn check_start(
             .file()
             .await
             {
-                Ok(file) => Finding::ok(START.0, object, format!("{}, in {file}", rfc3339(seconds * 1000))),
-                Err(error @ Error::Unsuitable { .. }) => refused(START.0, object, &error, error.fix()),
+                Ok(file) => START.ok(format!("{}, in {file}", rfc3339(seconds * 1000))),
+                Err(error @ Error::Unsuitable { .. }) => refused(START, &error, error.fix()),
                 Err(error) => return Err(error),
             }])
         }
@@ -150,20 +144,14 @@ pub(super) async fn check_start(
             let files = listing::files(session).await?;
             let file = files.iter().find(|(name, _)| *name == position.file);
             if file.is_some_and(|(_, size)| position.offset <= *size) {
-                return Ok(vec![Finding::ok(
-                    START.0,
-                    object,
-                    format!("{}:{}", position.file, position.offset),
-                )]);
+                return Ok(vec![START.ok(format!("{}:{}", position.file, position.offset))]);
             }
             let found = match file {
                 Some((name, size)) => format!("{name} ends at {size}, before {}", position.offset),
                 None => format!("no file {}: it was purged or never existed", position.file),
             };
             let name = |file: Option<&(String, u64)>| file.map_or_else(String::new, |(name, _)| name.clone());
-            Ok(vec![Finding::fail(
-                START.0,
-                object,
+            Ok(vec![START.fail(
                 found,
                 format!("a position in {} to {}", name(files.first()), name(files.last())),
                 "choose a position from SHOW BINLOG EVENTS, or set start = \"snapshot\"",
@@ -192,10 +180,8 @@ pub(super) async fn check_start_definitions(
     };
     match timeout(LOG_SCAN_TIMEOUT, checking).await {
         Ok(Some(Ok(_))) => None,
-        Ok(Some(Err(error @ Error::Unsuitable { .. }))) => Some(refused(START.0, START.1, &error, error.fix())),
-        _ => Some(Finding::warn(
-            START.0,
-            START.1,
+        Ok(Some(Err(error @ Error::Unsuitable { .. }))) => Some(refused(START, &error, error.fix())),
+        _ => Some(START.warn(
             "not checked for later schema changes, because the binary log could not be read to its end in time",
             "no schema change to the job's tables after the start position",
             "no action needed: the job checks this before it writes anything",
@@ -213,50 +199,41 @@ fn reader_for_check(own: &ReplicaIds) -> ReaderOptions {
     }
 }
 
-async fn check_set(session: &mut Session, object: &str, set: &TransactionSet) -> Result<Finding, Error> {
+async fn check_set(session: &mut Session, set: &TransactionSet) -> Result<Finding, Error> {
     let set = match start_position::checked_set(session, set).await {
-        Err(error @ Error::Unsuitable { .. }) => return Ok(refused(START.0, object, &error, error.fix())),
+        Err(error @ Error::Unsuitable { .. }) => return Ok(refused(START, &error, error.fix())),
         set => set?,
     };
     let purged = positions::purged(session, session.flavor().form_of(&set))
         .await?
         .subtract(&set);
     if !purged.is_empty() {
-        return Ok(Finding::fail(
-            START.0,
-            object,
+        return Ok(START.fail(
             format!("the binary log for {purged} has been purged"),
             "a binary log with every transaction that is not on the target",
             "set start = \"snapshot\", because the rows must be copied",
         ));
     }
-    Ok(Finding::ok(
-        START.0,
-        object,
-        "the binary log has every transaction after that position",
-    ))
+    Ok(START.ok("the binary log has every transaction after that position"))
 }
 
 /// Checks for prepared XA transactions, which keep old binlog files in use.
 pub(super) async fn check_prepared(session: &mut Session) -> Result<Vec<Finding>, Error> {
-    let object = PREPARED.1;
     let rows = match session.rows::<(i64, i64, i64, Vec<u8>)>("XA RECOVER").await {
         Err(error) if error.server_code() == Some(XA_RECOVER_REFUSED) => {
             let found = "not visible to this account; the privilege check reports whether applications use XA on this server";
-            return Ok(vec![Finding::ok(PREPARED.0, object, found)]);
+            return Ok(vec![PREPARED.ok(found)]);
         }
         rows => rows?,
     };
     if rows.is_empty() {
-        return Ok(vec![Finding::ok(PREPARED.0, object, "none")]);
+        return Ok(vec![PREPARED.ok("none")]);
     }
     let xid = |(format, global_bytes, _, data): &(i64, i64, i64, Vec<u8>)| {
         Some(Xid::from_recover(*format, *global_bytes, data)?.to_string())
     };
     let found: Vec<String> = rows.iter().filter_map(xid).collect();
-    Ok(vec![Finding::warn(
-        PREPARED.0,
-        object,
+    Ok(vec![PREPARED.warn(
         list(&found),
         "no transactions that stay prepared. Until such a transaction ends, the job needs the binary log starting at its XA \
          PREPARE. If that part of the log has been purged, the job must wait for the transaction to end",
@@ -272,7 +249,7 @@ pub(super) async fn check_chain(
     grants: &Grants,
     upstream: &[Upstream],
 ) -> Result<Finding, Error> {
-    let object = "jobs that write to the source";
+    let check = Check::new(ErrorCode::JobsWritingToSource, "jobs that write to the source");
     let schema = spec.sink.meta_schema();
     if !upstream.is_empty() {
         let mut jobs: Vec<String> = upstream
@@ -280,23 +257,13 @@ pub(super) async fn check_chain(
             .map(|one| format!("job {} writes {}", one.writer.job, one.writer.target))
             .collect();
         jobs.dedup();
-        return Ok(Finding::ok(
-            ErrorCode::JobsWritingToSource,
-            object,
-            format!("a chain: {}", list(&jobs)),
-        ));
+        return Ok(check.ok(format!("a chain: {}", list(&jobs))));
     }
     if !grants.has("SELECT", schema) {
         let fix = grant("SELECT", &grants.scope(schema), grants);
         let hidden = "peer's meta tables on the source, which show whether a job in another cluster would replicate each row \
             back in an endless loop";
-        return Ok(inconclusive(
-            Severity::Fail,
-            ErrorCode::JobsWritingToSource,
-            object,
-            hidden,
-            fix,
-        ));
+        return Ok(inconclusive(check, Severity::Fail, hidden, fix));
     }
     let schemas = meta_schemas(session).await?;
     let found = if schemas.is_empty() {
@@ -308,7 +275,7 @@ pub(super) async fn check_chain(
     } else {
         format!("no job writes to this job's tables, according to schema {}", list(&schemas))
     };
-    Ok(Finding::ok(ErrorCode::JobsWritingToSource, object, found))
+    Ok(check.ok(found))
 }
 
 #[cfg(test)]

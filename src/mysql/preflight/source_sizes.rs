@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
@@ -21,6 +21,7 @@ use crate::mysql::suggested_sql::{ADD_KEY_NOTE, add_key};
 /// (`innodb_max_purge_lag` is off), so this is an estimate: an idle server has less than a thousand, and one forgotten
 /// transaction can cause a million within about an hour.
 const HISTORY_MAX: u64 = 1_000_000;
+const HISTORY: Check<'static> = Check::new(ErrorCode::SourcePurgeBacklog, "history list of the source");
 
 fn is_copy(spec: &JobSpec) -> bool {
     matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly)
@@ -47,24 +48,16 @@ async fn sizes(session: &mut Session, tables: &[TableName]) -> Result<BTreeMap<T
 
 /// Checks the size of keyless tables, because each is copied as one chunk that a peer holds in memory.
 pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: &ReadableTables) -> Result<Finding, Error> {
-    let object = "size of tables without a key";
+    let check = Check::new(ErrorCode::KeylessTableTooLarge, "size of tables without a key");
     let keyless = found.usable.iter().filter(|table| !table.has_key);
     let keyless: Vec<TableName> = keyless.map(|table| table.source.clone()).collect();
     if keyless.is_empty() || !is_copy(spec) {
-        return Ok(Finding::ok(
-            ErrorCode::KeylessTableTooLarge,
-            object,
-            "no table without a key is copied",
-        ));
+        return Ok(check.ok("no table without a key is copied"));
     }
     let mut large = sizes(session, &keyless).await?;
     large.retain(|_, bytes| *bytes > KEYLESS_READ_MAX);
     if large.is_empty() {
-        return Ok(Finding::ok(
-            ErrorCode::KeylessTableTooLarge,
-            object,
-            "each fits in a single chunk",
-        ));
+        return Ok(check.ok("each fits in a single chunk"));
     }
     let texts: Vec<String> = large
         .iter()
@@ -72,9 +65,7 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
         .collect();
     let of_large = found.usable.iter().filter(|table| large.contains_key(&table.source));
     let fix = of_large.map(|table| add_key(&table.source, &table.columns));
-    Ok(Finding::warn(
-        ErrorCode::KeylessTableTooLarge,
-        object,
+    Ok(check.warn(
         list(&texts),
         format!(
             "at most {} MiB of rows, because a table without a key cannot be split into chunks; copying a larger table stops the \
@@ -91,11 +82,7 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
 /// Checks for unpurged old row versions, which slow down every chunk read of a copy.
 pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
     if !grants.has_global("PROCESS") {
-        return Ok(Finding::ok(
-            ErrorCode::SourcePurgeBacklog,
-            "history list of the source",
-            "not visible to this account, which lacks PROCESS",
-        ));
+        return Ok(HISTORY.ok("not visible to this account, which lacks PROCESS"));
     }
     let sql = "SELECT CAST(MAX(COUNT) AS UNSIGNED) FROM information_schema.INNODB_METRICS WHERE NAME = 'trx_rseg_history_len'";
     let length = session.first::<Option<u64>>(sql).await?.flatten().unwrap_or(0);
@@ -108,10 +95,9 @@ pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants:
 }
 
 fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
-    let object = "history list of the source";
     let found = format!("{length} transactions to purge");
     if !is_copy || length < HISTORY_MAX {
-        return Finding::ok(ErrorCode::SourcePurgeBacklog, object, found);
+        return HISTORY.ok(found);
     }
     let fix = match oldest {
         Some(thread) => format!(
@@ -120,9 +106,7 @@ fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
         ),
         None => "wait for the purge to catch up; SHOW ENGINE INNODB STATUS lists any open transactions that delay it".to_owned(),
     };
-    Finding::warn(
-        ErrorCode::SourcePurgeBacklog,
-        object,
+    HISTORY.warn(
         found,
         format!("fewer than {HISTORY_MAX}, because old row versions slow down the copy"),
         fix,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::grants::{GrantScope, NARROW_PATTERN_FIX, pattern_scopes};
 use crate::core::check::report::TableFacts;
 use crate::core::disposition::Disposition;
@@ -117,7 +117,7 @@ pub(super) async fn check(
     }
     for error in cascades::unsupported(session, &schemas, |name| wanted.choice(name).is_some()).await? {
         let object = format!("table {} of the source", error.fault().object);
-        findings.push(refused(ErrorCode::SourceTable, &object, &error, error.fix()));
+        findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
     }
     tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
@@ -134,19 +134,14 @@ async fn check_unmatched_rules(
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     for which in unused_rules(&spec.tables, &spec.selection, chosen) {
+        let object = format!("tables {which} of the source");
+        let check = Check::new(ErrorCode::NoTableSelected, &object);
         // Matching tables may exist, but be invisible to the account because it lacks a privilege.
         if let Some(hidden) = check_visibility(spec, grants)
             .filter(|_| !matches!(which.table, Some(NamePattern::Exact(_))) || matches!(which.schema, NamePattern::Regex(_)))
         {
-            let object = format!("tables {which} of the source");
             let found = "none that the account can see";
-            findings.push(Finding::fail(
-                ErrorCode::NoTableSelected,
-                object,
-                found,
-                hidden.expected,
-                hidden.fix,
-            ));
+            findings.push(check.fail(found, hidden.expected, hidden.fix));
             continue;
         }
         let similar = match (&which.schema, &which.table) {
@@ -163,13 +158,7 @@ async fn check_unmatched_rules(
             None => "check the name. If the name is correct, the job replicates the table once the table is created".to_owned(),
         };
         let found = "no matching table (either none exists yet, or all matching tables are excluded)";
-        findings.push(Finding::warn(
-            ErrorCode::NoTableSelected,
-            format!("tables {which} of the source"),
-            found,
-            "at least one table",
-            fix,
-        ));
+        findings.push(check.warn(found, "at least one table", fix));
     }
     Ok(findings)
 }
@@ -177,9 +166,9 @@ async fn check_unmatched_rules(
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
 fn other_engine(table: &TableSchema) -> Option<Finding> {
     let engine = table.definition.engine.as_ref()?;
-    Some(Finding::warn(
-        ErrorCode::SourceEngine,
-        format!("table {} of the source", table.name),
+    let object = format!("table {} of the source", table.name);
+    let check = Check::new(ErrorCode::SourceEngine, &object);
+    Some(check.warn(
         format!(
             "engine {engine}: writes are blocked while the copy reads a chunk, and a crash or REPAIR TABLE can change rows \
              without logging the changes"
@@ -217,7 +206,7 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
         );
         let expected = "definitions that the server prints exactly";
         let fix = "if the `?` represents an emoji, create the table on the target before the job starts";
-        Finding::warn(ErrorCode::SourceTable, "definitions of the source", found, expected, fix)
+        Check::new(ErrorCode::SourceTable, "definitions of the source").warn(found, expected, fix)
     })
 }
 
@@ -225,9 +214,9 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
 /// topic.
 fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
     let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
-    Some(Finding::warn(
-        ErrorCode::CascadesToKafka,
-        format!("table {} of the source", table.name),
+    let object = format!("table {} of the source", table.name);
+    let check = Check::new(ErrorCode::CascadesToKafka, &object);
+    Some(check.warn(
         format!(
             "foreign key `{}` cascades from {}, but the server does not log cascaded changes, so Kafka gets no records of them",
             cascade.constraint, cascade.parent
@@ -263,6 +252,7 @@ async fn check_table(
     findings: &mut Vec<Finding>,
 ) -> Result<Option<TableSchema>, Error> {
     let object = format!("table {name} of the source");
+    let check = Check::new(ErrorCode::SourceTable, &object);
     let right = grant("SELECT", &quote::table(name), grants);
     let read = match known {
         Some(table) => Ok(vec![table]),
@@ -279,7 +269,7 @@ async fn check_table(
             if let Some(meant) = suggest_table(session, name).await? {
                 fix = redactable!("did you mean {meant}? Otherwise, {}", fix);
             }
-            findings.push(refused(ErrorCode::SourceTable, &object, &error, fix));
+            findings.push(refused(check, &error, fix));
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -290,15 +280,15 @@ async fn check_table(
     match reading {
         Ok(_) => {}
         Err(error) if error.disposition() == Disposition::Fatal => {
-            findings.push(refused(ErrorCode::SourceTable, &object, &error, &right));
+            findings.push(refused(check, &error, &right));
             return Ok(None);
         }
         Err(error) => return Err(error),
     }
     let table = tables.pop();
     findings.push(match table.as_ref().and_then(|table| table.key.as_ref()) {
-        Some(key) => Finding::ok(ErrorCode::SourceTable, object, format!("key {}", key.index)),
-        None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), object),
+        Some(key) => check.ok(format!("key {}", key.index)),
+        None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), check),
     });
     Ok(table)
 }
@@ -326,16 +316,16 @@ async fn suggest_table(session: &mut Session, name: &TableName) -> Result<Option
     Ok(schema.map(|schema| TableName::new(schema, &name.table)))
 }
 
-fn keyless(name: &TableName, columns: &[Column], object: String) -> Finding {
+fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Finding {
     let fix = format!("{}; -- {ADD_KEY_NOTE}", add_key(name, columns));
     let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
         copy cannot be resumed";
-    Finding::warn(ErrorCode::SourceTable, object, "no key", expected, fix).into_advice()
+    check.warn("no key", expected, fix).into_advice()
 }
 
 /// Checks for the LOCK TABLES privilege, which is needed to copy a keyless table that keeps changing.
 pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
-    let object = "LOCK TABLES on the source";
+    let check = Check::new(ErrorCode::LockTablesPrivilege, "LOCK TABLES on the source");
     let lacking: Vec<&TableName> = tables
         .usable
         .iter()
@@ -343,12 +333,10 @@ pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
         .map(|table| &table.source)
         .collect();
     let Some(first) = lacking.first() else {
-        return Finding::ok(ErrorCode::LockTablesPrivilege, object, "granted, or not needed");
+        return check.ok("granted, or not needed");
     };
     let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
-    Finding::warn(
-        ErrorCode::LockTablesPrivilege,
-        object,
+    check.warn(
         format!("not granted for these tables without a key: {}", list(&names)),
         "the privilege to lock a table without a key, in case it changes during the copy",
         grant("LOCK TABLES", &grants.scope(&first.schema), grants),
@@ -364,7 +352,7 @@ pub(super) fn schema_list(tables: &[TableName]) -> Option<String> {
 
 /// Reports the source's triggers and events. They are not replicated, but their effects arrive as row changes.
 pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
-    let object = "triggers and events of the source";
+    let check = Check::new(ErrorCode::SourceTriggersAndEvents, "triggers and events of the source");
     let Some(schemas) = schema_list(tables) else {
         return Ok(Vec::new());
     };
@@ -385,20 +373,17 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
     let found: Vec<String> = triggers.chain(events).collect();
     if found.is_empty() {
         return Ok(vec![match grants.missing_grants(&["TRIGGER", "EVENT"], tables) {
-            None => Finding::ok(ErrorCode::SourceTriggersAndEvents, object, "none"),
+            None => check.ok("none"),
             Some(fix) => inconclusive(
+                check,
                 Severity::Warn,
-                ErrorCode::SourceTriggersAndEvents,
-                object,
                 "the triggers and events, which are not created on the target",
                 fix,
             )
             .into_advice(),
         }]);
     }
-    Ok(vec![Finding::warn(
-        ErrorCode::SourceTriggersAndEvents,
-        object,
+    Ok(vec![check.warn(
         list(&found),
         "no triggers or events, because the job does not create them on the target (it does replicate the rows that they write)",
         "-- save their definitions (SHOW CREATE TRIGGER, SHOW CREATE EVENT), so that you can create them when the target becomes \
@@ -408,14 +393,14 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
 
 /// Reports foreign keys whose parent table is not in the job, and so is not updated on the target.
 pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
-    let object = "foreign keys of the source";
+    let check = Check::new(ErrorCode::ParentTableNotInJob, "foreign keys of the source");
     let outside: Vec<_> = tables
         .parents
         .iter()
         .filter(|(_, parent)| !tables.chosen.contains(parent))
         .collect();
     if outside.is_empty() {
-        return Finding::ok(ErrorCode::ParentTableNotInJob, object, "every parent table is in the job");
+        return check.ok("every parent table is in the job");
     }
     let fix = "add the parent tables to the job's [[tables]], or fill them on the target in another way";
     let found: Vec<_> = outside
@@ -423,7 +408,7 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
         .map(|(child, parent)| format!("{child} refers to {parent}"))
         .collect();
     let expected = "parent tables in the job: otherwise rows on the target may refer to missing parent rows";
-    Finding::warn(ErrorCode::ParentTableNotInJob, object, list(&found), expected, fix)
+    check.warn(list(&found), expected, fix)
 }
 
 /// Reports missing privileges that may hide tables from the job's patterns.
@@ -444,9 +429,8 @@ pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Findin
     let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
     (!fixes.is_empty()).then(|| {
         inconclusive(
+            Check::new(ErrorCode::InvisibleTables, "tables matching the job's patterns"),
             Severity::Warn,
-            ErrorCode::InvisibleTables,
-            "tables matching the job's patterns",
             hidden,
             fixes.join("; "),
         )
@@ -455,19 +439,13 @@ pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Findin
 
 /// Warns of tables that look like those of gh-ost or pt-online-schema-change.
 pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> Result<Finding, Error> {
-    let object = "tables of online schema changes";
+    let check = Check::new(ErrorCode::OnlineDdlTables, "tables of online schema changes");
     let left = tables::skipped_helper_tables(session, spec).await?;
     if left.is_empty() {
-        return Ok(Finding::ok(
-            ErrorCode::OnlineDdlTables,
-            object,
-            "none match the job's patterns",
-        ));
+        return Ok(check.ok("none match the job's patterns"));
     }
     let names: Vec<String> = left.iter().map(ToString::to_string).collect();
-    Ok(Finding::warn(
-        ErrorCode::OnlineDdlTables,
-        object,
+    Ok(check.warn(
         format!("{}: matched by a pattern of the job, but not replicated", list(&names)),
         "these tables only while an online schema change is running, because their rows reach the target only when the schema \
          change tool swaps the tables",
@@ -478,13 +456,11 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
 
 /// Reports table options that name a directory on the source's disk.
 pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
-    let object = "files of the source's tables";
+    let check = Check::new(ErrorCode::TableLocation, "files of the source's tables");
     if tables.placed.is_empty() {
-        return Finding::ok(ErrorCode::TableLocation, object, "in the server's data directory");
+        return check.ok("in the server's data directory");
     }
-    Finding::warn(
-        ErrorCode::TableLocation,
-        object,
+    check.warn(
         format!("{} with DATA DIRECTORY", list(&tables.placed)),
         "tables in the server's data directory, which is where the job creates them on the target",
         "to keep a table in another directory, create it on the target yourself before the job starts",

@@ -7,7 +7,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::schema::column::Generated;
 use crate::core::table::schema::{ColumnKind, TableSchema};
@@ -44,9 +44,9 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
                 _ => expression.to_string(),
             };
             if let Some(code) = warning(session, table, &value).await? {
-                findings.push(Finding::warn(
-                    ErrorCode::GeneratedColumnFails,
-                    format!("generated column `{}` of {}", column.name, table.name),
+                let object = format!("generated column `{}` of {}", column.name, table.name);
+                let check = Check::new(ErrorCode::GeneratedColumnFails, &object);
+                findings.push(check.warn(
                     format!("rows for which computing the column raises a warning ({code})"),
                     "rows that raise no warning; warnings are harmless only if the target accepts row events from the job's \
                      account (REPLICATION_APPLIER)",
@@ -71,9 +71,8 @@ async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<O
     };
     let found = global(session, "binlog_row_image").await?.unwrap_or_default();
     Ok((found != "FULL").then(|| {
-        Finding::fail(
-            ErrorCode::PlainColumnsNeedFullRows,
-            format!("plain_columns of {}", table.name),
+        let object = format!("plain_columns of {}", table.name);
+        Check::new(ErrorCode::PlainColumnsNeedFullRows, &object).fail(
             format!("binlog_row_image = {found} on the source"),
             "FULL, because the values of generated columns are taken from full row images",
             format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, address};
 use crate::core::redactable::Redactable;
@@ -39,9 +39,10 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
             )),
         };
         let object = format!("standby {}", address(server));
+        let check = Check::new(ErrorCode::UnfitStandby, &object);
         findings.push(match verdict {
-            Ok(()) => Finding::ok(ErrorCode::UnfitStandby, object, "the job can fail over to this server"),
-            Err((found, fix)) => Finding::warn(ErrorCode::UnfitStandby, object, found, "a replica that can take over", fix),
+            Ok(()) => check.ok("the job can fail over to this server"),
+            Err((found, fix)) => check.warn(found, "a replica that can take over", fix),
         });
     }
     findings

@@ -33,7 +33,7 @@ use peer::core::access::caller::Caller;
 use peer::core::access::role::Role;
 use peer::core::access::token::TokenRefusal;
 use peer::core::apply::conflict::{Conflict, ConflictList, RowDisplay, SourceChange};
-use peer::core::check::finding::{Finding, Severity};
+use peer::core::check::finding::{Check, Severity};
 use peer::core::check::report::{CheckLine, Checks, Side};
 use peer::core::disposition::Disposition;
 use peer::core::error_code::ErrorCode;
@@ -104,10 +104,8 @@ fn remark() -> CheckLine {
     CheckLine {
         side: Side::Cluster,
         peer: "sh-1".to_owned(),
-        finding: Finding::bad(
+        finding: Check::new(ErrorCode::SourceReachability, "peers that reach the source").finding(
             Severity::Warn,
-            ErrorCode::SourceReachability,
-            "peers that reach the source",
             "sh-1 only",
             "two peers",
             "start one",
@@ -506,11 +504,11 @@ fn checked(text: &str) -> CheckView {
     checks.add(
         Side::Source,
         "sh-1",
-        [Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON")],
+        [Check::new(ErrorCode::BinlogDisabled, "log_bin").ok("ON")],
     );
     if text.contains("other") {
         let fix = "SET PERSIST binlog_format = 'ROW'";
-        let bad = Finding::bad(Severity::Fail, ErrorCode::BinlogFormat, "binlog_format", "MIXED", "ROW", fix);
+        let bad = Check::new(ErrorCode::BinlogFormat, "binlog_format").finding(Severity::Fail, "MIXED", "ROW", fix);
         checks.add(Side::Source, "sh-1", [bad]);
     }
     checks.0.push(remark());

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
@@ -53,11 +53,7 @@ pub(super) async fn check(
         .filter(|table| !present.contains(&table.target))
         .collect();
     if missing.is_empty() {
-        findings.push(Finding::ok(
-            ErrorCode::DefinitionRejected,
-            OBJECT,
-            "the target has every table",
-        ));
+        findings.push(Check::new(ErrorCode::DefinitionRejected, OBJECT).ok("the target has every table"));
         return Ok(findings);
     }
     findings.extend(check_privileges(&missing, grants));
@@ -85,9 +81,7 @@ fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -
         .map(|refused| refusal(refused, &schemas[refused.at].name))
         .collect();
     if answers.untried > 0 {
-        findings.push(Finding::warn(
-            ErrorCode::DefinitionsNotTried,
-            OBJECT,
+        findings.push(Check::new(ErrorCode::DefinitionsNotTried, OBJECT).warn(
             format!(
                 "not tested: {} of {tables} tables, because there are too many for one check",
                 answers.untried
@@ -101,7 +95,7 @@ fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -
             "tested by creating and dropping an empty table: {} of {tables} tables",
             answers.taken
         );
-        findings.push(Finding::ok(ErrorCode::DefinitionRejected, OBJECT, found));
+        findings.push(Check::new(ErrorCode::DefinitionRejected, OBJECT).ok(found));
     }
     findings
 }
@@ -118,13 +112,7 @@ fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
         found = found.map(|found| format!("{found} (and {} similar tables)", refused.others));
     }
     let object = format!("test creation of table {name} on the target");
-    Finding::fail(
-        ErrorCode::DefinitionRejected,
-        object,
-        found,
-        "a definition that the server accepts",
-        fix,
-    )
+    Check::new(ErrorCode::DefinitionRejected, &object).fail(found, "a definition that the server accepts", fix)
 }
 
 fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
@@ -135,13 +123,7 @@ fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
     };
     let expected = "a test of each definition, by creating and dropping an empty table: otherwise the job may fail when it \
                     starts";
-    Finding::warn(
-        ErrorCode::DefinitionsNotTried,
-        OBJECT,
-        redactable!("not tested: {}", error.message()),
-        expected,
-        fix,
-    )
+    Check::new(ErrorCode::DefinitionsNotTried, OBJECT).warn(redactable!("not tested: {}", error.message()), expected, fix)
 }
 
 /// Returns the table as `create` receives it when the job starts; `None` if its definition was too long to send from the peer
@@ -197,9 +179,7 @@ fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
         };
         (!names.is_empty()).then(|| {
             let object = format!("privilege {privilege} on the target");
-            Finding::fail(
-                ErrorCode::CreateTablePrivilege,
-                object,
+            Check::new(ErrorCode::CreateTablePrivilege, &object).fail(
                 format!("{found} {}", list(&names)),
                 expected,
                 grants.join("; "),
@@ -228,9 +208,9 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
                 .iter()
                 .filter(|(name, _)| keys().any(|key| is_same_name(&key.name, name)))
             {
-                findings.push(Finding::fail(
-                    ErrorCode::ConstraintNameTaken,
-                    format!("constraint `{name}` of {}", table.target),
+                let object = format!("constraint `{name}` of {}", table.target);
+                let check = Check::new(ErrorCode::ConstraintNameTaken, &object);
+                findings.push(check.fail(
                     format!("table {schema}.{other} on the target has a constraint with the same name"),
                     "a name that is unique in the schema",
                     format!(
@@ -270,9 +250,7 @@ fn check_translations(tables: &[TableFacts], present: &BTreeSet<TableName>, serv
     }
     changes.extend(collations);
     (!changes.is_empty()).then(|| {
-        Finding::warn(
-            ErrorCode::DefinitionTranslated,
-            format!("definitions on {server}"),
+        Check::new(ErrorCode::DefinitionTranslated, &format!("definitions on {server}")).warn(
             list(&changes),
             "the source's definitions. The rows are the same, but applications may notice these changes after a switch",
             "before you switch applications to the target, review these tables there, and alter them as needed",
@@ -312,9 +290,8 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     if !checks.is_empty() {
-        findings.push(Finding::warn(
-            ErrorCode::TimestampCheckNotEnforced,
-            "CHECK constraints on TIMESTAMP columns",
+        let check = Check::new(ErrorCode::TimestampCheckNotEnforced, "CHECK constraints on TIMESTAMP columns");
+        findings.push(check.warn(
             format!(
                 "{}: each constraint is altered to NOT ENFORCED on the target as soon as it rejects a row",
                 list(&checks)
@@ -325,9 +302,8 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
         ));
     }
     if !columns.is_empty() {
-        findings.push(Finding::warn(
-            ErrorCode::GeneratedFromTimestamp,
-            "columns generated from a TIMESTAMP",
+        let check = Check::new(ErrorCode::GeneratedFromTimestamp, "columns generated from a TIMESTAMP");
+        findings.push(check.warn(
             list(&columns),
             "the same values as on the source; the values may differ because the target recomputes them in UTC",
             plain.join("; "),

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 
 use crate::core::check::circular::{self, rings_with};
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::{CheckReport, CheckRequest, SourceFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
@@ -37,16 +37,17 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
     let spec = &question.spec;
     let source = question.source.as_ref();
     let mut report = CheckReport::default();
+    let findings = &mut report.findings;
     let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
-    report.findings.push(access::check_secret(spec, endpoint, "target"));
-    let Some(mut session) = access::connect_checked(endpoint, "target", &mut report.findings).await else {
-        report.findings.push(pair::check_endpoints(spec));
+    findings.push(access::check_secret(spec, endpoint, "target"));
+    let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
+        findings.push(pair::check_endpoints(spec));
         return Ok(report);
     };
     report.clock = Some(read_clock(&mut session, now_us).await?);
     let tls = access::check_tls(&mut session, endpoint, "target").await?;
-    report.findings.push(tls);
-    report.findings.extend(access::check_identity(&session, "target"));
+    findings.push(tls);
+    findings.extend(access::check_identity(&session, "target"));
     let tables: Vec<&TableName> = source
         .iter()
         .flat_map(|source| &source.tables)
@@ -57,20 +58,18 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
         .copied()
         .chain(source.and_then(|source| source.deep_cascade.as_ref()));
     credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
-    let grants = check_target_basics(&mut session, spec, sink, &tables, &mut report.findings).await?;
-    target_details(&mut session, &grants, &tables, &mut report.findings).await?;
-    report
-        .findings
-        .push(target_sessions::check(&mut session, spec, &grants).await?);
+    let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
+    target_details(&mut session, &grants, &tables, findings).await?;
+    findings.push(target_sessions::check(&mut session, spec, &grants).await?);
     if let Some(source) = source {
-        report.findings.extend(pair::check(&mut session, spec, sink, source).await?);
+        findings.extend(pair::check(&mut session, spec, sink, source).await?);
         let begun = if question.is_known {
             started_tables(&mut session, spec).await
         } else {
             BTreeSet::new()
         };
         let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, question).await?;
-        report.findings.extend(on_tables);
+        findings.extend(on_tables);
         let rings = rings_with(
             spec,
             &source.job_tables(spec),
@@ -80,12 +79,10 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
         );
         let mut rings = [rings, question.rings.clone()].concat();
         rings.iter_mut().for_each(|ring| ring.hide_jobs(&question.visible));
-        report.findings.push(circular::finding(spec, &rings));
-        report.findings.extend(deep_cascade(&mut session, endpoint, source).await?);
-        report.findings.extend(left_out(source));
-        report
-            .findings
-            .extend(dry_run::check(&mut session, spec, source, &grants).await?);
+        findings.push(circular::finding(spec, &rings));
+        findings.extend(deep_cascade(&mut session, endpoint, source).await?);
+        findings.extend(left_out(source));
+        findings.extend(dry_run::check(&mut session, spec, source, &grants).await?);
     }
     session.close().await;
     Ok(report)
@@ -175,22 +172,16 @@ async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &S
             found,
             expected,
             fix,
-        }) => Ok(Some(Finding::fail(
-            ErrorCode::IncompleteCascade,
-            object,
-            found,
-            expected,
-            fix,
-        ))),
+        }) => Ok(Some(
+            Check::new(ErrorCode::IncompleteCascade, &object).fail(found, expected, fix),
+        )),
         other => other.map(|()| None),
     }
 }
 
 fn left_out(source: &SourceFacts) -> Option<Finding> {
     (source.left_out > 0).then(|| {
-        Finding::warn(
-            ErrorCode::TablesNotChecked,
-            "tables on the target",
+        Check::new(ErrorCode::TablesNotChecked, "tables on the target").warn(
             format!("{} of the job's tables were not checked", source.left_out),
             "a check of every table",
             "fix the problems reported for these tables on the source; for a very large job, check a subset of the tables with a \

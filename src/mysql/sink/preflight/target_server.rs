@@ -1,6 +1,6 @@
 //! Checks the target server: whether it is writable, who else writes to it, and what a crash would lose.
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::mysql::activity;
 use crate::mysql::error::Error;
@@ -18,16 +18,12 @@ pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Re
             session.flavor().global_or_off("super_read_only")
         ))
         .await?;
-    let object = "target";
+    let check = Check::new(ErrorCode::TargetReadOnly, "target");
     let (found, fix) = match flags {
-        Some((false, false)) => return Ok(Finding::ok(ErrorCode::TargetReadOnly, object, "writable")),
+        Some((false, false)) => return Ok(check.ok("writable")),
         Some((_, true)) => ("super_read_only = ON", session.flavor().advice("super_read_only", "OFF")),
         _ if grants.has_or_super("CONNECTION_ADMIN") => {
-            return Ok(Finding::ok(
-                ErrorCode::TargetReadOnly,
-                object,
-                "read-only, but not for this account",
-            ));
+            return Ok(check.ok("read-only, but not for this account"));
         }
         _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
     };
@@ -35,13 +31,7 @@ pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Re
         "{}; -- or point the endpoint at the writable server",
         fix.trim_end_matches(';')
     );
-    Ok(Finding::fail(
-        ErrorCode::TargetReadOnly,
-        object,
-        found,
-        "a server that this account may write to",
-        fix,
-    ))
+    Ok(check.fail(found, "a server that this account may write to", fix))
 }
 
 /// Checks that commits survive a server crash. Otherwise a job's progress may fall behind what it has confirmed to the source.
@@ -50,12 +40,11 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Findin
     for name in ["innodb_flush_log_at_trx_commit", "sync_binlog"] {
         let found = global_number(session, name).await?.unwrap_or(1);
         let object = format!("{name} on the target");
+        let check = Check::new(ErrorCode::TargetDurability, &object);
         findings.push(if found == 1 {
-            Finding::ok(ErrorCode::TargetDurability, object, "1")
+            check.ok("1")
         } else {
-            Finding::warn(
-                ErrorCode::TargetDurability,
-                object,
+            check.warn(
                 found.to_string(),
                 "1: otherwise a server crash may lose committed transactions",
                 session.flavor().advice(name, 1),
@@ -67,14 +56,14 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Findin
 
 /// Checks whether the target is a replica, which would apply changes from its own primary concurrently with the job.
 pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
-    let object = "replication on the target";
+    let check = Check::new(ErrorCode::TargetIsReplica, "replication on the target");
     // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
     // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
     let processes = match activity::all_processes(session).await {
         Err(Error::Unsuitable {
             found, expected, fix, ..
         }) => {
-            return Ok(Finding::warn(ErrorCode::TargetIsReplica, object, found, expected, fix));
+            return Ok(check.warn(found, expected, fix));
         }
         result => result?,
     };
@@ -83,9 +72,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
         .filter(|process| process.user == "system user" && process.command != "Daemon")
         .count();
     if threads > 0 {
-        return Ok(Finding::warn(
-            ErrorCode::TargetIsReplica,
-            object,
+        return Ok(check.warn(
             format!("the target replicates from another server, with {threads} threads"),
             "one writer per table, because rows from replication and from the job may conflict",
             "STOP REPLICA; -- or point the endpoint at this replica's source (see SHOW REPLICA STATUS)",
@@ -93,16 +80,9 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     }
     if !grants.has_global("PROCESS") {
         let hidden = "replication threads, which may write to the same tables as the job";
-        return Ok(inconclusive(
-            Severity::Warn,
-            ErrorCode::TargetIsReplica,
-            object,
-            hidden,
-            grant("PROCESS", "*.*", grants),
-        )
-        .into_advice());
+        return Ok(inconclusive(check, Severity::Warn, hidden, grant("PROCESS", "*.*", grants)).into_advice());
     }
-    Ok(Finding::ok(ErrorCode::TargetIsReplica, object, "not running"))
+    Ok(check.ok("not running"))
 }
 
 /// Checks the target's binlog settings. The target's replicas and any jobs that read from the target depend on that binlog.
@@ -116,14 +96,15 @@ pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Findin
     for (name, fix) in fixes.into_iter().filter(|(name, _)| flavor.has_variable(name)) {
         let found = global(session, name).await?.unwrap_or_default();
         let object = format!("{name} on the target");
+        let check = Check::new(ErrorCode::TargetBinlog, &object);
         findings.push(if found == "ON" {
-            Finding::ok(ErrorCode::TargetBinlog, object, found)
+            check.ok(found)
         } else {
             let expected = match name {
                 "log_bin" => "ON: otherwise nothing can replicate from the target, including the old source after a switch",
                 _ => "ON: otherwise a job that reads the target, such as a failback job, cannot follow a failover",
             };
-            Finding::warn(ErrorCode::TargetBinlog, object, found, expected, fix).into_advice()
+            check.warn(found, expected, fix).into_advice()
         });
     }
     Ok(findings)
@@ -131,7 +112,7 @@ pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Findin
 
 /// Checks for scheduled events in the target's schemas, which would write concurrently with the job.
 pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants: &Grants) -> Result<Vec<Finding>, Error> {
-    let object = "events on the target";
+    let check = Check::new(ErrorCode::TargetEvents, "events on the target");
     if schemas.is_empty() {
         return Ok(Vec::new());
     }
@@ -145,13 +126,12 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
         let hidden: Vec<&&str> = schemas.iter().filter(|schema| !grants.has("EVENT", schema)).collect();
         let fixes = hidden.iter().map(|schema| grant("EVENT", &grants.scope(schema), grants));
         return Ok(vec![if hidden.is_empty() {
-            Finding::ok(ErrorCode::TargetEvents, object, "none is enabled")
+            check.ok("none is enabled")
         } else {
             let fix = fixes.collect::<Vec<_>>().join("; ");
             inconclusive(
+                check,
                 Severity::Warn,
-                ErrorCode::TargetEvents,
-                object,
                 "events, which may write concurrently with the job",
                 fix,
             )
@@ -166,11 +146,5 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
         .collect();
     let expected = "no enabled events, because the same events run on the source, and the replicated rows would conflict with \
         the rows that the target's events write";
-    Ok(vec![Finding::warn(
-        ErrorCode::TargetEvents,
-        object,
-        found,
-        expected,
-        fix.join("; "),
-    )])
+    Ok(vec![check.warn(found, expected, fix.join("; "))])
 }

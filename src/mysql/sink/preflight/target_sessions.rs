@@ -1,7 +1,7 @@
 //! Checks the sessions that the job's previous owner left on the target. A peer that takes the job over kills them first
 //! (PROCESSLIST, KILL), which needs no privilege if they belong to the same account.
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::mysql::activity;
@@ -17,10 +17,10 @@ const KILL_PRIVILEGES: [&str; 2] = ["CONNECTION_ADMIN", "SUPER"];
 
 /// Checks that the account can kill the existing sessions.
 pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
-    let object = "sessions of the job on the target";
+    let check = Check::new(ErrorCode::ForeignSessions, "sessions of the job on the target");
     let foreign = foreign(session, spec).await?;
     if foreign.is_empty() {
-        return Ok(Finding::ok(ErrorCode::ForeignSessions, object, "none from another account"));
+        return Ok(check.ok("none from another account"));
     }
     let found = format!(
         "{} from an account other than `{}`",
@@ -28,15 +28,9 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
         spec.sink.endpoint().user
     );
     if KILL_PRIVILEGES.iter().any(|right| grants.has_global(right)) {
-        return Ok(Finding::ok(
-            ErrorCode::ForeignSessions,
-            object,
-            format!("{found}, which this account can kill"),
-        ));
+        return Ok(check.ok(format!("{found}, which this account can kill")));
     }
-    Ok(Finding::warn(
-        ErrorCode::ForeignSessions,
-        object,
+    Ok(check.warn(
         found,
         "sessions that all use the job's account, or the privilege to kill other accounts' sessions, because a peer must kill \
          the job's old sessions before it can take over the job",

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
 use crate::core::check::report::{CheckRequest, SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
@@ -58,7 +58,7 @@ pub(super) async fn check(
         }
         if !found.contains_key(name) {
             let object = format!("table {name} on the target");
-            findings.push(Finding::ok(ErrorCode::TargetTable, object, "does not exist, will be created"));
+            findings.push(Check::new(ErrorCode::TargetTable, &object).ok("does not exist, will be created"));
             continue;
         }
         present.push(name);
@@ -90,6 +90,7 @@ async fn check_table(
 ) -> Result<Finding, Error> {
     let name = &table.target;
     let object = format!("table {name} on the target");
+    let check = Check::new(ErrorCode::TargetTable, &object);
     let read = match (require_innodb(session, name).await, known) {
         (Err(error), _) => Err(error),
         (Ok(()), Some(schema)) => Ok(vec![schema]),
@@ -98,7 +99,7 @@ async fn check_table(
     let schemas = match read {
         Ok(schemas) => schemas,
         Err(error) if error.disposition() == Disposition::Fatal => {
-            return Ok(refused(ErrorCode::TargetTable, &object, &error, error.fix()));
+            return Ok(refused(check, &error, error.fix()));
         }
         Err(error) => return Err(error),
     };
@@ -111,16 +112,14 @@ async fn check_table(
         return data_loss_warning(
             session,
             name,
-            object,
+            check,
             "the table will be dropped and recreated with the source's definition",
         )
         .await;
     }
     let away = rename_to_backup(name);
     if !different.is_empty() {
-        return Ok(Finding::fail(
-            ErrorCode::TargetTable,
-            object,
+        return Ok(check.fail(
             list(&different),
             format!(
                 "the same columns and key as {} (wider column types are allowed)",
@@ -136,41 +135,40 @@ async fn check_table(
         match existing {
             ExistingTable::Empty | ExistingTable::Drop => {}
             ExistingTable::Truncate => {
-                return data_loss_warning(session, name, object, "they will be deleted before the copy").await;
+                return data_loss_warning(session, name, check, "they will be deleted before the copy").await;
             }
             ExistingTable::Merge if !table.has_key => {
                 let found = "existing rows and no key";
                 let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
                 let fix = format!("{away}; -- or give the source's table a primary key");
-                return Ok(Finding::fail(ErrorCode::TargetTable, object, found, expected, fix));
+                return Ok(check.fail(found, expected, fix));
             }
             ExistingTable::Merge => {
                 return data_loss_warning(
                     session,
                     name,
-                    object,
+                    check,
                     "they are kept, unless the source has a row with the same key",
                 )
                 .await;
             }
         }
-        return Ok(Finding::fail(
-            ErrorCode::TargetTable,
-            object,
+        return Ok(check.fail(
             "existing rows",
             "a table that is empty or does not exist, because the table is about to be copied",
             format!("{away}; -- or empty it with TRUNCATE TABLE, or set start = \"now\" if it is identical to the source table"),
         ));
     }
-    Ok(Finding::ok(
-        ErrorCode::TargetTable,
-        object,
-        "exists, with a compatible definition",
-    ))
+    Ok(check.ok("exists, with a compatible definition"))
 }
 
 /// Returns a warning that describes what the job is configured to do with the table's existing rows.
-async fn data_loss_warning(session: &mut Session, name: &TableName, object: String, consequence: &str) -> Result<Finding, Error> {
+async fn data_loss_warning(
+    session: &mut Session,
+    name: &TableName,
+    check: Check<'_>,
+    consequence: &str,
+) -> Result<Finding, Error> {
     let estimate = inspect::row_estimates(session, std::slice::from_ref(name)).await?;
     let rows = match estimate.first().copied().flatten() {
         Some(estimate) if estimate > COUNTED_ROWS_MAX => format!("about {estimate}"),
@@ -184,7 +182,7 @@ async fn data_loss_warning(session: &mut Session, name: &TableName, object: Stri
     let found = format!("{rows} existing rows: {consequence} (existing_table)");
     let fix = format!("first save any rows that you need: {}", rename_to_backup(name));
     let expected = "only rows that are no longer needed";
-    Ok(Finding::warn(ErrorCode::TargetTable, object, found, expected, fix))
+    Ok(check.warn(found, expected, fix))
 }
 
 /// Adjusts a finding for a table that the job already writes to. Such a table may have a different definition, because it is
@@ -227,9 +225,9 @@ fn check_generated_values(table: &TableSchema, source: &SourceFacts) -> Option<F
     let is_lacking = |at: &usize| has_name(&table.state.plain_columns, &table.columns[*at].name) && !is_computable(table, *at);
     let column = &table.columns[(0..table.columns.len()).find(is_lacking)?].name;
     let flavor = Flavor::new(&source.server.version).filter(|flavor| flavor.omits_generated_in_updates())?;
-    Some(Finding::fail(
-        ErrorCode::PlainColumnsNeedFullRows,
-        format!("generated column `{column}` of {}", table.name),
+    let object = format!("generated column `{column}` of {}", table.name);
+    let check = Check::new(ErrorCode::PlainColumnsNeedFullRows, &object);
+    Some(check.fail(
         format!("an expression that the target may compute differently, and {flavor} does not log its value in an UPDATE"),
         "a column that the target computes, or whose values are in the binary log",
         GENERATE_OR_OMIT,
@@ -262,7 +260,7 @@ fn any_of(names: &[&TableName], schema: &str, table: &str) -> String {
 /// Checks for triggers on the target. Changes made by the source's triggers are replicated as rows, so a trigger on the target
 /// would repeat those changes.
 async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
-    let object = "triggers on the target";
+    let check = Check::new(ErrorCode::TargetTriggers, "triggers on the target");
     let mut found = Vec::new();
     for some in present.chunks(TABLES_PER_BATCH) {
         let sql = format!(
@@ -272,11 +270,7 @@ async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropp
         found.extend(session.rows::<(String, String)>(sql).await?);
     }
     if found.is_empty() {
-        return Ok(vec![Finding::ok(
-            ErrorCode::TargetTriggers,
-            object,
-            "none on the job's tables",
-        )]);
+        return Ok(vec![check.ok("none on the job's tables")]);
     }
     let names: Vec<String> = found.iter().map(|(schema, name)| format!("{schema}.{name}")).collect();
     let drops: Vec<String> = found
@@ -294,14 +288,7 @@ async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropp
             "no triggers, because the rows that the source's triggers write are already replicated",
         )
     };
-    Ok(vec![Finding::bad(
-        severity,
-        ErrorCode::TargetTriggers,
-        object,
-        list(&names),
-        expected,
-        drops.join("; "),
-    )])
+    Ok(vec![check.finding(severity, list(&names), expected, drops.join("; "))])
 }
 
 /// Checks the TRIGGER privilege. The job keeps checking for triggers while it runs, so it also needs the privilege on tables that
@@ -312,9 +299,8 @@ fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Find
     let hidden = "triggers, because a trigger on the target would duplicate the rows that are replicated from the source's \
         triggers";
     Some(inconclusive(
+        Check::new(ErrorCode::TargetTriggers, "triggers on the target"),
         Severity::Fail,
-        ErrorCode::TargetTriggers,
-        "triggers on the target",
         hidden,
         fix,
     ))
@@ -323,7 +309,7 @@ fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Find
 /// Checks for tables outside the job that have foreign keys to the job's tables. The job neither checks these foreign keys nor
 /// performs their cascades.
 async fn check_children(session: &mut Session, present: &[&TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
-    let object = "foreign keys on the target";
+    let check = Check::new(ErrorCode::ExternalForeignKeys, "foreign keys on the target");
     let mut found = Vec::new();
     for some in present.chunks(TABLES_PER_BATCH) {
         let sql = format!(
@@ -341,12 +327,10 @@ async fn check_children(session: &mut Session, present: &[&TableName], grants: &
         } else {
             "none from tables that this account can see"
         };
-        return Ok(vec![Finding::ok(ErrorCode::ExternalForeignKeys, object, found)]);
+        return Ok(vec![check.ok(found)]);
     }
     let names: Vec<String> = found.iter().map(|(schema, table)| format!("{schema}.{table}")).collect();
-    Ok(vec![Finding::warn(
-        ErrorCode::ExternalForeignKeys,
-        object,
+    Ok(vec![check.warn(
         format!("{} refer to tables of the job", list(&names)),
         "no references from tables outside the job, because rows in those tables may be orphaned",
         "if the source has these tables, add them to the job. Otherwise keep their foreign keys, and check for orphaned rows \
@@ -377,6 +361,7 @@ async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<V
         ),
     ] {
         let object = format!("{name} on the target");
+        let check = Check::new(ErrorCode::TargetRequiresPrimaryKey, &object);
         let is_on = global(session, name).await?.as_deref() == Some("ON");
         findings.push(if is_on && !keyless.is_empty() {
             let found = format!("ON, and no key in {}", list(&keyless));
@@ -384,13 +369,9 @@ async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<V
                 "{}; -- or give the source's table a primary key",
                 session.flavor().advice(name, "OFF")
             );
-            Finding::bad(severity, ErrorCode::TargetRequiresPrimaryKey, object, found, effect, fix)
+            check.finding(severity, found, effect, fix)
         } else {
-            Finding::ok(
-                ErrorCode::TargetRequiresPrimaryKey,
-                object,
-                if is_on { "ON, and every table has a key" } else { "OFF" },
-            )
+            check.ok(if is_on { "ON, and every table has a key" } else { "OFF" })
         });
     }
     Ok(findings)
