@@ -215,30 +215,6 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
     found
 }
 
-/// Maps each byte offset in `read`, the result of `characters`, to the corresponding offset in the original `text`.
-pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Vec<usize> {
-    if text == read.as_bytes() {
-        return (0..=text.len()).collect();
-    }
-    let bytes = encoding_of(client_collation).unwrap_or(Encoding::Single);
-    let mut offsets = Vec::new();
-    let mut at = 0;
-    for character in read.chars() {
-        offsets.extend(std::iter::repeat_n(at, character.len_utf8()));
-        at += text
-            .get(at)
-            .map_or(0, |first| length(bytes, *first, text.get(at + 1).copied()));
-    }
-    offsets.push(at);
-    offsets
-}
-
-/// Converts a byte range in `read`, the result of `characters`, to the corresponding range in the original `text`.
-pub fn byte_range(text: &[u8], client_collation: u16, read: &str, span: Range<usize>) -> Range<usize> {
-    let offsets = byte_offsets(text, client_collation, read);
-    offsets[span.start]..offsets[span.end]
-}
-
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '$' || c > '\u{7f}'
 }
