@@ -11,8 +11,9 @@ pub(crate) const MARKERS: [&str; 5] = [
     "rds_release_date",
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display)]
 pub enum Hosting {
+    #[default]
     #[strum(to_string = "a self-managed server")]
     SelfManaged,
     #[strum(to_string = "Amazon RDS")]

@@ -31,30 +31,17 @@ const MYSQL_EMULATORS: [&str; 5] = ["tidb", "oceanbase", "vitess", "doris", "cli
 pub(crate) const TIME_LIMIT_EXCEEDED: [u16; 2] = [3024, 1969];
 /// Errors that `Flavor::failing_expression` raises.
 pub(crate) const FAILING_EXPRESSION: [u16; 2] = [3141, 1242];
-/// A kind and version of server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A kind and version of server. The default is a self-managed MySQL 8.0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flavor {
-    family: Family,
-    /// The version as a number, such as 80402 for 8.4.2.
-    version: u32,
+    server: ServerVersion,
     hosting: Hosting,
-}
-
-/// MySQL 8.0.
-impl Default for Flavor {
-    fn default() -> Self {
-        Self {
-            family: Family::MySql,
-            version: 80_033,
-            hosting: Hosting::SelfManaged,
-        }
-    }
 }
 
 /// The name and series: `MariaDB 10.11`.
 impl fmt::Display for Flavor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.server().fmt(f)
+        self.server.fmt(f)
     }
 }
 
@@ -74,8 +61,7 @@ impl Flavor {
             Family::MariaDb => (100_600..120_000).contains(&version),
         };
         is_supported.then_some(Self {
-            family,
-            version,
+            server: ServerVersion { family, number: version },
             hosting: Hosting::SelfManaged,
         })
     }
@@ -90,35 +76,20 @@ impl Flavor {
     }
 
     pub fn server(self) -> ServerVersion {
-        ServerVersion {
-            family: self.family,
-            number: self.version,
-        }
-    }
-
-    fn is_mariadb(self) -> bool {
-        self.family == Family::MariaDb
-    }
-
-    fn is_mysql_at_least(self, version: u32) -> bool {
-        !self.is_mariadb() && self.version >= version
-    }
-
-    fn is_mariadb_at_least(self, version: u32) -> bool {
-        self.is_mariadb() && self.version >= version
+        self.server
     }
 
     fn is_mysql_5_7(self) -> bool {
-        !self.is_mariadb() && self.version < 80_000
+        !self.server.is_mariadb() && self.server.number < 80_000
     }
 
     pub(crate) fn is_same_family(self, other: Self) -> bool {
-        self.family == other.family
+        self.server.family == other.server.family
     }
 
     /// Whether this server is an earlier release series of the same product as `other`.
     pub(crate) fn is_older_than(self, other: Self) -> bool {
-        self.is_same_family(other) && self.version / 100 < other.version / 100
+        self.is_same_family(other) && self.server.number / 100 < other.server.number / 100
     }
 }
 
@@ -135,16 +106,16 @@ impl Flavor {
             | "offline_mode"
             | "max_execution_time"
             | "range_optimizer_max_mem_size"
-            | "old_alter_table" => !self.is_mariadb(),
+            | "old_alter_table" => !self.server.is_mariadb(),
             "information_schema_stats_expiry" | "default_collation_for_utf8mb4" | "persisted_globals_load" => {
-                self.is_mysql_at_least(80_000)
+                self.server.is_mysql_at_least(80_000)
             }
             "binlog_expire_logs_seconds" => !self.is_mysql_5_7(),
-            "binlog_expire_logs_auto_purge" => self.is_mysql_at_least(80_029),
-            "explicit_defaults_for_timestamp" => !self.is_mariadb() || self.version >= 100_609,
-            "max_statement_time" | "alter_algorithm" | "check_constraint_checks" => self.is_mariadb(),
-            "character_set_collations" => self.is_mariadb_at_least(110_200),
-            "innodb_snapshot_isolation" => self.is_mariadb_at_least(110_600),
+            "binlog_expire_logs_auto_purge" => self.server.is_mysql_at_least(80_029),
+            "explicit_defaults_for_timestamp" => !self.server.is_mariadb() || self.server.number >= 100_609,
+            "max_statement_time" | "alter_algorithm" | "check_constraint_checks" => self.server.is_mariadb(),
+            "character_set_collations" => self.server.is_mariadb_at_least(110_200),
+            "innodb_snapshot_isolation" => self.server.is_mariadb_at_least(110_600),
             _ => true,
         }
     }
@@ -184,7 +155,7 @@ impl Flavor {
 
     /// Returns a `SELECT` that the server aborts after `ms` milliseconds. `rest` is the text after the `SELECT` keyword.
     pub(crate) fn time_limited(self, ms: u32, rest: &str) -> String {
-        match self.family {
+        match self.server.family {
             Family::MySql => format!("SELECT /*+ MAX_EXECUTION_TIME({ms}) */ {rest}"),
             Family::MariaDb => format!(
                 "SET STATEMENT max_statement_time = {}.{:03} FOR SELECT {rest}",
@@ -197,7 +168,7 @@ impl Flavor {
     /// Returns an expression that raises an error when evaluated, in any `sql_mode`. The MySQL variant avoids a subquery, which
     /// would cost 0.1 ms even when not evaluated.
     pub(crate) fn failing_expression(self) -> &'static str {
-        if self.is_mariadb() {
+        if self.server.is_mariadb() {
             "(SELECT 1 UNION SELECT 2)"
         } else {
             "JSON_LENGTH('rows')"
@@ -207,16 +178,16 @@ impl Flavor {
     /// Returns the statement that lists replication channels, and the name of the column that shows whether the applier is
     /// running.
     pub(crate) fn replica_status(self) -> (&'static str, &'static str) {
-        match self.family {
+        match self.server.family {
             Family::MariaDb => ("SHOW ALL SLAVES STATUS", "Slave_SQL_Running"),
-            Family::MySql if self.version < 80_100 => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
+            Family::MySql if self.server.number < 80_100 => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
             Family::MySql => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
         }
     }
 
     /// The statement that lists the server's replicas with their UUIDs; `None` if this flavor has no replica UUIDs.
     pub(crate) fn replica_list(self) -> Option<&'static str> {
-        (!self.is_mariadb()).then_some(if self.version < 80_022 {
+        (!self.server.is_mariadb()).then_some(if self.server.number < 80_022 {
             "SHOW SLAVE HOSTS"
         } else {
             "SHOW REPLICAS"
@@ -225,7 +196,7 @@ impl Flavor {
 
     /// Whether `performance_schema` shows who holds row locks and metadata locks.
     pub(crate) fn has_lock_tables(self) -> bool {
-        self.is_mysql_at_least(80_000)
+        self.server.is_mysql_at_least(80_000)
     }
 }
 
@@ -233,7 +204,7 @@ impl Flavor {
 impl Flavor {
     /// Whether the server has MySQL 8.0 roles and dynamic privileges, such as `CONNECTION_ADMIN` and `SHOW_ROUTINE`.
     pub(crate) fn has_dynamic_privileges(self) -> bool {
-        self.is_mysql_at_least(80_000)
+        self.server.is_mysql_at_least(80_000)
     }
 
     /// Returns this server's name for a MySQL 8.0 privilege; `None` if the privilege is not needed on this server.
@@ -241,8 +212,8 @@ impl Flavor {
         match name {
             _ if self.has_dynamic_privileges() => Some(name),
             "XA_RECOVER_ADMIN" | "SHOW_ROUTINE" | "SYSTEM_USER" => None,
-            "REPLICATION CLIENT" if self.is_mariadb() => Some("BINLOG MONITOR"),
-            "CONNECTION_ADMIN" if self.is_mariadb() => Some("READ_ONLY ADMIN"),
+            "REPLICATION CLIENT" if self.server.is_mariadb() => Some("BINLOG MONITOR"),
+            "CONNECTION_ADMIN" if self.server.is_mariadb() => Some("READ_ONLY ADMIN"),
             "CONNECTION_ADMIN" | "SYSTEM_VARIABLES_ADMIN" | "SET_USER_ID" => Some("SUPER"),
             _ => Some(name),
         }
@@ -250,7 +221,7 @@ impl Flavor {
 
     /// Returns the SQL name of an account or role in `mysql.user`. MariaDB's roles have no host.
     pub(crate) fn grantee(self, user: &str, host: &str) -> String {
-        if self.is_mariadb() && host.is_empty() {
+        if self.server.is_mariadb() && host.is_empty() {
             quote::identifier(user)
         } else {
             format!("{}@{}", quote::identifier(user), quote::identifier(host))
@@ -260,7 +231,7 @@ impl Flavor {
     /// Returns a query with the columns `user, host, role_user, role_host`. It pairs each account with itself and with every
     /// role that the account can activate.
     pub(crate) fn held_roles(self) -> &'static str {
-        match self.family {
+        match self.server.family {
             Family::MySql if self.is_mysql_5_7() => "SELECT user, host, user AS role_user, host AS role_host FROM mysql.user",
             Family::MySql => {
                 "WITH RECURSIVE held (user, host, role_user, role_host) AS (SELECT user, host, user, host FROM mysql.user \
@@ -309,7 +280,7 @@ impl Flavor {
             // Key ranges compare these by number, whatever the collation of their labels.
             ("enum" | "set", _) => "numbers".to_owned(),
             (_, Some(collation)) if IN_BOTH_FAMILIES.contains(&collation) => collation.to_owned(),
-            (_, Some(collation)) => format!("{collation} of {:?}", self.family),
+            (_, Some(collation)) => format!("{collation} of {:?}", self.server.family),
             // This includes MariaDB's UUID, whose order has changed between versions.
             (_, None) => format!("{data_type} of {self}"),
         }
@@ -320,7 +291,7 @@ impl Flavor {
 impl Flavor {
     /// The form of the server's own GTIDs.
     pub(crate) fn gtid_form(self) -> PositionForm {
-        if self.is_mariadb() {
+        if self.server.is_mariadb() {
             PositionForm::Domains
         } else {
             PositionForm::Gtids
@@ -335,7 +306,7 @@ impl Flavor {
 
     /// The statement that shows where the binary log ends.
     pub(crate) fn binlog_status(self) -> &'static str {
-        if self.is_mysql_at_least(80_200) {
+        if self.server.is_mysql_at_least(80_200) {
             "SHOW BINARY LOG STATUS"
         } else {
             "SHOW MASTER STATUS"
@@ -345,7 +316,7 @@ impl Flavor {
     /// Returns the statement to send before requesting a binlog dump. MariaDB omits its GTIDs unless the client declares
     /// capability 4.
     pub(crate) fn dump_preamble(self) -> &'static str {
-        match self.family {
+        match self.server.family {
             Family::MySql => "SET @master_binlog_checksum = 'ALL'",
             Family::MariaDb => "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4",
         }
@@ -353,35 +324,35 @@ impl Flavor {
 
     /// Whether a row image that lacks columns can be completed from the definition's defaults.
     pub(crate) fn has_usable_minimal_images(self) -> bool {
-        !self.is_mariadb()
+        !self.server.is_mariadb()
     }
 
     /// Whether even a full row image may lack the generated columns. MariaDB omits them after a REPLACE has deleted a row.
     pub(crate) fn may_omit_generated(self) -> bool {
-        self.is_mariadb()
+        self.server.is_mariadb()
     }
 
     /// Whether no UPDATE is logged with generated values. Observed on MariaDB 11.8, but not on 10.11.
     pub(crate) fn omits_generated_in_updates(self) -> bool {
-        self.server().is_mariadb_at_least(110_000)
+        self.server.is_mariadb_at_least(110_000)
     }
 
     /// Whether row events must include generated values, because the server stores them instead of computing them. Newer MariaDB
     /// versions both store and compute them.
     pub(crate) fn needs_generated_in_events(self) -> bool {
-        !self.is_mysql_at_least(80_000)
+        !self.server.is_mysql_at_least(80_000)
     }
 
     /// Whether a 16-byte column may sort in an order other than its byte order, as MariaDB's UUID type does.
     pub(crate) fn has_uuid_type(self) -> bool {
-        self.is_mariadb()
+        self.server.is_mariadb()
     }
 
     /// Returns the maximum number of hidden BIGINT columns at the end of a row image. They hold the hashes of MariaDB's long
     /// unique keys, or the key that ApsaraDB adds to a keyless table.
     pub(crate) fn hidden_columns_max(self, table: &TableSchema) -> usize {
         let mut indexes = table.definition.indexes.iter();
-        match self.family {
+        match self.server.family {
             Family::MariaDb => indexes.filter(|index| index.is_unique() && index.is_hash()).count(),
             Family::MySql => {
                 usize::from(self.hosting == Hosting::Aliyun && indexes.all(|index| index.kind != IndexKind::Primary))
@@ -395,8 +366,8 @@ impl Flavor {
     /// Returns a logged statement as the server executed it. Versioned comments that the server executed are unwrapped, and all
     /// other versioned comments are removed.
     pub(crate) fn executed_text(self, text: &str, reading: ParseMode) -> String {
-        match self.family {
-            Family::MySql => versioned_comment::executed_by(text, reading.escapes(), self.version),
+        match self.server.family {
+            Family::MySql => versioned_comment::executed_by(text, reading.escapes(), self.server.number),
             Family::MariaDb => versioned_comment::executed_by_mariadb(text, reading.escapes()),
         }
     }
@@ -405,14 +376,15 @@ impl Flavor {
     /// event, and `explicit_timestamps` is the server's global `explicit_defaults_for_timestamp`.
     pub(crate) fn complete_session(self, session: &mut DdlSession, flags: u32, explicit_timestamps: bool) {
         const MARIADB_EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
-        session.server = self.server();
-        if self.is_mysql_at_least(80_000) {
+        session.server = self.server;
+        if self.server.is_mysql_at_least(80_000) {
             if session.default_collations.is_empty() {
                 session.default_collations.push(UTF8MB4_0900_AI_CI);
             }
             return;
         }
         let logged = self
+            .server
             .is_mariadb_at_least(101_000)
             .then_some(flags & MARIADB_EXPLICIT_TIMESTAMPS != 0);
         session.explicit_timestamps = session.explicit_timestamps.or(logged).or(Some(explicit_timestamps));
@@ -420,13 +392,13 @@ impl Flavor {
 
     /// Maps a collation name from another server to the name of the equivalent collation on this server.
     pub(crate) fn collation(self, name: &str) -> String {
-        SqlCollation::named(name).map_or_else(|_| name.to_owned(), |own| own.nearest_on(self.server()).to_string())
+        SqlCollation::named(name).map_or_else(|_| name.to_owned(), |own| own.nearest_on(self.server).to_string())
     }
 
     /// Returns the mask of logged `sql_mode` bits that this server accepts from a server like it. Modes that change how text is
     /// parsed are excluded, because statements are printed for the default mode.
     pub(crate) fn mode_bits(self) -> u64 {
-        let of_fractions = match self.family {
+        let of_fractions = match self.server.family {
             Family::MySql if self.is_mysql_5_7() => 0,
             Family::MySql => sql_mode::TIME_TRUNCATE_FRACTIONAL,
             Family::MariaDb => sql_mode::TIME_ROUND_FRACTIONAL,
@@ -436,7 +408,7 @@ impl Flavor {
 
     /// A query for the names of all collations.
     pub(crate) fn collation_list(self) -> &'static str {
-        if self.is_mariadb_at_least(101_000) {
+        if self.server.is_mariadb_at_least(101_000) {
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"
         } else {
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS"
@@ -446,12 +418,12 @@ impl Flavor {
     /// Whether `SHOW CREATE TABLE` correctly prints characters outside utf8mb3, such as emoji, in defaults and expressions.
     /// Servers that cannot do so print `?` instead.
     pub(crate) fn prints_every_character(self) -> bool {
-        self.is_mysql_at_least(80_000)
+        self.server.is_mysql_at_least(80_000)
     }
 
     /// Whether JSON is a native binary type, rather than an alias of LONGTEXT.
     pub(crate) fn has_json_type(self) -> bool {
-        !self.is_mariadb()
+        !self.server.is_mariadb()
     }
 
     /// Whether `JSON_TABLE` can list the scalars of a JSON column. MySQL 5.7 cannot, and it prints the double 1.0 as `1`.
@@ -462,7 +434,7 @@ impl Flavor {
     /// Returns the expression that reads a column's stored bytes. MariaDB would show UUID and INET values as text.
     pub(crate) fn stored_value(self, column: &Column, quoted_name: String) -> String {
         match column.kind {
-            ColumnKind::Binary { bytes: bytes @ (4 | 16) } if self.is_mariadb() => {
+            ColumnKind::Binary { bytes: bytes @ (4 | 16) } if self.server.is_mariadb() => {
                 format!("CAST({quoted_name} AS BINARY({bytes}))")
             }
             _ => quoted_name,
