@@ -157,10 +157,8 @@ fn compare_column(table: &GroupTable, name: &str, left: &Row, right: &Row) -> Op
         .columns
         .iter()
         .position(|column| is_newest_column(column, name))?;
-    let mut lefts = Vec::new();
-    let mut rights = Vec::new();
-    table.layout.split(&left.0, &mut lefts).ok()?;
-    table.layout.split(&right.0, &mut rights).ok()?;
+    let lefts = table.layout.values(left).ok()?;
+    let rights = table.layout.values(right).ok()?;
     Some(compare_values(&table.schema.columns[at].kind, lefts[at]?, rights[at]?))
 }
 

@@ -57,10 +57,8 @@ impl GroupTable {
         if self.unique.is_empty() {
             return Ok(false);
         }
-        let mut old = Vec::new();
-        let mut new = Vec::new();
-        self.layout.split(&before.0, &mut old)?;
-        self.layout.split(&after.0, &mut new)?;
+        let old = self.layout.values(before)?;
+        let new = self.layout.values(after)?;
         Ok(self.unique.iter().any(|at| old[*at] != new[*at]))
     }
 }

@@ -58,8 +58,7 @@ impl RowBag {
     }
 
     fn normalized(&self, row: &Row) -> Option<Bytes> {
-        let mut values = Vec::new();
-        self.layout.split(&row.0, &mut values).ok()?;
+        let mut values = self.layout.values(row).ok()?;
         let document = |at: &usize| values[*at].map(tree::normal_form).transpose().ok();
         let documents = self.json.iter().map(document).collect::<Option<Vec<_>>>()?;
         for (at, document) in self.json.iter().zip(&documents) {

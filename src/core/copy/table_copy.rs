@@ -201,8 +201,7 @@ impl CopyTable {
             return Ok(());
         };
         let own = self.require_key(row)?;
-        let mut values = Vec::new();
-        self.layout.split(&row.0, &mut values)?;
+        let values = self.layout.values(row)?;
         let referenced = |columns: &Vec<usize>| {
             columns
                 .iter()

@@ -82,8 +82,7 @@ impl RowFilter {
     /// # Errors
     /// The row does not match the table's definition.
     pub fn evaluate(&self, row: &Row) -> Result<Option<bool>, RowError> {
-        let mut raw = Vec::with_capacity(self.layout.columns());
-        self.layout.split(&row.0, &mut raw)?;
+        let raw = self.layout.values(row)?;
         let values: Vec<Val<'_>> = self.inputs.iter().map(|input| input.value(raw[input.at])).collect();
         let row = evaluate::FilterRow {
             values: &values,
@@ -101,8 +100,7 @@ impl RowFilter {
     /// # Errors
     /// The row does not match the table's definition.
     pub fn constants(&self, row: &Row) -> Result<Vec<Option<Vec<u8>>>, RowError> {
-        let mut raw = Vec::with_capacity(self.layout.columns());
-        self.layout.split(&row.0, &mut raw)?;
+        let raw = self.layout.values(row)?;
         Ok(self.inputs.iter().map(|input| input.constant(raw[input.at])).collect())
     }
 }

@@ -122,11 +122,7 @@ impl RecordTable {
     }
 
     pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
-        let mut values = Vec::with_capacity(self.columns.len());
-        self.layout
-            .split(&row.0, &mut values)
-            .map_err(|error| self.corrupt_row(error))?;
-        Ok(values)
+        self.layout.values(row).map_err(|error| self.corrupt_row(error))
     }
 
     /// Returns a record that concerns the whole table. If the table's rows all go to one partition, the record goes there too,

@@ -34,8 +34,7 @@ pub(crate) fn counter_column(table: &TableSchema) -> Option<usize> {
 /// # Errors
 /// The row does not match its layout.
 pub(crate) fn counter_value(row: &Row, column: usize, table: &TableSchema, layout: &RowLayout) -> Result<u64, RowError> {
-    let mut values = Vec::new();
-    layout.split(&row.0, &mut values)?;
+    let values = layout.values(row)?;
     let value = values[column].map(|raw| Value::decode(&table.columns[column].kind, raw));
     Ok(match value {
         Some(Ok(Value::Int(number))) => u64::try_from(number).unwrap_or(0),

@@ -209,10 +209,8 @@ pub(crate) fn is_cascading(change: &Change, columns: &BTreeSet<usize>, layout: &
         Change::Insert { .. } => false,
         Change::Delete { .. } | Change::Partial { after: None, .. } | Change::Cascade(_) => true,
         Change::Update { before, after, .. } => {
-            let mut old = Vec::new();
-            let mut new = Vec::new();
-            layout.split(&before.0, &mut old)?;
-            layout.split(&after.0, &mut new)?;
+            let old = layout.values(before)?;
+            let new = layout.values(after)?;
             columns.iter().any(|at| old[*at] != new[*at])
         }
         Change::Partial {
@@ -220,9 +218,7 @@ pub(crate) fn is_cascading(change: &Change, columns: &BTreeSet<usize>, layout: &
             before,
             ..
         } => {
-            let mut values = (Vec::new(), Vec::new());
-            layout.split(&before.row.0, &mut values.0)?;
-            layout.split(&after.row.0, &mut values.1)?;
+            let values = (layout.values(&before.row)?, layout.values(&after.row)?);
             columns.iter().any(|at| has_changed(*at, before, after, &values))
         }
     })

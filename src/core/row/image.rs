@@ -59,10 +59,8 @@ impl PartialRow {
     /// # Errors
     /// A row does not match the layout.
     pub fn overlay(&self, below: &Row, layout: &RowLayout) -> Result<Row, RowError> {
-        let mut values = Vec::new();
-        let mut known = Vec::new();
-        layout.split(&below.0, &mut values)?;
-        layout.split(&self.row.0, &mut known)?;
+        let mut values = layout.values(below)?;
+        let known = layout.values(&self.row)?;
         let columns = values.iter_mut().zip(known).enumerate();
         columns.for_each(|(at, (value, known))| {
             if self.has(at) {
@@ -88,8 +86,7 @@ impl PartialRow {
     /// # Errors
     /// The row does not match the layout.
     pub fn has_json_changes(&self, layout: &RowLayout) -> Result<bool, RowError> {
-        let mut values = Vec::new();
-        layout.split(&self.row.0, &mut values)?;
+        let values = layout.values(&self.row)?;
         let is_changes = |at: usize| layout.is_json(at) && values[at].is_some_and(|value| value.first() == Some(&JSON_CHANGES));
         Ok((0..values.len()).any(is_changes))
     }

@@ -51,8 +51,7 @@ pub fn key_of(table: &TableSchema, layout: &RowLayout, row: &Row) -> Result<Opti
     let Some(key) = &table.key else {
         return Ok(None);
     };
-    let mut values = Vec::with_capacity(layout.columns());
-    layout.split(&row.0, &mut values)?;
+    let values = layout.values(row)?;
     let value_at = |at: &usize| {
         values
             .get(*at)

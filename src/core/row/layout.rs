@@ -119,6 +119,16 @@ impl RowLayout {
         }
     }
 
+    /// Like `split`, but returns the values in a new vector.
+    ///
+    /// # Errors
+    /// Same as `split`.
+    pub fn values<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, RowError> {
+        let mut values = Vec::with_capacity(self.columns.len());
+        self.split(&row.0, &mut values)?;
+        Ok(values)
+    }
+
     pub fn is_json(&self, column: usize) -> bool {
         self.json.get(column).copied().unwrap_or(false)
     }

@@ -38,8 +38,7 @@ impl MinimalImages {
     pub fn minimize(&self, change: Change) -> Result<Change, RowError> {
         match &change {
             Change::Delete { table, before } => {
-                let mut values = Vec::with_capacity(self.layout.columns());
-                self.layout.split(&before.0, &mut values)?;
+                let values = self.layout.values(before)?;
                 Ok(Change::Partial {
                     table: *table,
                     before: self.image(&values, |at| self.is_key(at))?,
@@ -48,10 +47,8 @@ impl MinimalImages {
             }
             Change::Update { table, before, after } => {
                 let columns = self.layout.columns();
-                let mut old = Vec::with_capacity(columns);
-                let mut new = Vec::with_capacity(columns);
-                self.layout.split(&before.0, &mut old)?;
-                self.layout.split(&after.0, &mut new)?;
+                let old = self.layout.values(before)?;
+                let new = self.layout.values(after)?;
                 let is_changed = |at: usize| old[at] != new[at];
                 if self.key.iter().any(|at| is_changed(*at)) || !(0..columns).any(is_changed) {
                     return Ok(change);

@@ -78,8 +78,7 @@ impl Projection {
         let Some(columns) = &self.columns else {
             return Ok(row);
         };
-        let mut values = Vec::with_capacity(self.source.columns());
-        self.source.split(&row.0, &mut values)?;
+        let values = self.source.values(&row)?;
         let chosen: Vec<Option<&[u8]>> = columns.iter().map(|at| values[*at]).collect();
         self.target.build(&chosen)
     }

@@ -877,11 +877,9 @@ enum SkipReason {
 /// Whether the digests of a row differ only because the target spells a JSON document differently. Generated columns are not
 /// read, so they cannot be ruled out as a cause if the table has any.
 fn differs_in_spelling(table: &TableSchema, layout: &RowLayout, source: &Row, target: &Row) -> bool {
-    let mut expected = Vec::new();
-    let mut found = Vec::new();
-    if layout.split(&source.0, &mut expected).is_err() || layout.split(&target.0, &mut found).is_err() {
+    let (Ok(expected), Ok(found)) = (layout.values(source), layout.values(target)) else {
         return false;
-    }
+    };
     let mut is_respelled = false;
     for (column, (expected, found)) in table.columns.iter().zip(expected.into_iter().zip(found)) {
         if column.is_generated || !stored_text::is_same_in(column, expected, found) {

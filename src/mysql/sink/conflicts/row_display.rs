@@ -49,11 +49,9 @@ pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
 
 /// Returns the columns whose values differ between two rows of a table. Generated columns are skipped.
 pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
-    let mut ours = Vec::new();
-    let mut theirs = Vec::new();
-    if table.layout.split(&source.0, &mut ours).is_err() || table.layout.split(&target.0, &mut theirs).is_err() {
+    let (Ok(ours), Ok(theirs)) = (table.layout.values(source), table.layout.values(target)) else {
         return Vec::new();
-    }
+    };
     let columns = table.schema.columns.iter().zip(ours.into_iter().zip(theirs));
     let different =
         columns.filter(|(column, (source, target))| !column.is_generated && !stored_text::is_same_in(column, *source, *target));

@@ -554,10 +554,7 @@ impl TableSql {
     }
 
     pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, Error> {
-        let mut values = Vec::with_capacity(self.quoted.len());
-        let split = self.table.layout.split(&row.0, &mut values);
-        split.map_err(|error| self.bad_row(error.to_string()))?;
-        Ok(values)
+        self.table.layout.values(row).map_err(|error| self.bad_row(error.to_string()))
     }
 
     pub(crate) fn bad_row(&self, reason: String) -> Error {

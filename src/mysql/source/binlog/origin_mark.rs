@@ -82,7 +82,6 @@ pub(crate) async fn read_progress(
 
 /// Returns a column of the row as text. Returns `None` if the value is NULL or a minimal image omits the column.
 fn text_at(row: &Row, at: usize) -> Option<&str> {
-    let mut values = Vec::new();
-    PROGRESS_TABLE.layout.split(&row.0, &mut values).ok()?;
+    let values = PROGRESS_TABLE.layout.values(row).ok()?;
     std::str::from_utf8((*values.get(at)?)?).ok()
 }

@@ -106,8 +106,7 @@ impl Images<'_> {
     }
 
     fn inserted(&self, image: PartialRow) -> Result<Change, RowsError> {
-        let mut values = Vec::new();
-        self.table.layout.split(&image.row.0, &mut values)?;
+        let mut values = self.table.layout.values(&image.row)?;
         for (at, left_out) in self.table.left_out.iter().enumerate().filter(|(at, _)| !image.has(*at)) {
             values[at] = match left_out {
                 OmittedValue::Null => None,
