@@ -12,7 +12,7 @@ use crate::core::stream::transaction_set::PositionForm;
 use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_condition};
+use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::counters;
 use crate::mysql::source::binlog::positions::{self, parse_set};
@@ -101,7 +101,7 @@ async fn execute(
         }
         ServerCommand::Retire(job, instance) => store::retire(session, meta.schema(), job, instance).await?,
         ServerCommand::ReadProgress(job) => {
-            let sql = format!("SELECT gtid_set FROM {} WHERE {}", meta.table("progress"), job_condition(job));
+            let sql = format!("SELECT gtid_set FROM {}", meta.job_rows("progress", job));
             return Ok(Some(session.first(sql).await?.unwrap_or_default()));
         }
         ServerCommand::MarkStart(terms) => return LockedDecision::lock(session, meta, terms).await?.mark_start().await,

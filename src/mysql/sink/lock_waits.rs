@@ -19,7 +19,7 @@ use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::meta::{Meta, job_condition};
+use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session::blocked_commit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,11 +109,8 @@ impl LockWatch<'_> {
             self.session = Some(session);
         }
         let Some(session) = &mut self.session else { return Ok(None) };
-        let own = format!(
-            "SELECT connection_id FROM {} WHERE {}",
-            Meta::new(&self.spec.meta_schema).table("session"),
-            job_condition(self.job)
-        );
+        let job_rows = Meta::new(&self.spec.meta_schema).job_rows("session", self.job);
+        let own = format!("SELECT connection_id FROM {job_rows}");
         let own_ids = session.rows::<u64>(own).await?;
         if own_ids.is_empty() {
             return Ok(None);

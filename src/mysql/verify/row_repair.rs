@@ -19,7 +19,7 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::row_display;
-use crate::mysql::sink::ownership::meta::{Meta, job_condition};
+use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::progress_commit::origin_mark;
 use crate::mysql::sink::ownership::{fence, progress_store, registered_session};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
@@ -150,11 +150,7 @@ impl RowRepair {
         }
         let mut apply = ApplySession::connect(&sink.endpoint).await?;
         registered_session::register(&mut control, &meta, job, epoch, apply.session()).await?;
-        let sql = format!(
-            "SELECT source_uuid FROM {} WHERE {}",
-            meta.table("progress"),
-            job_condition(job)
-        );
+        let sql = format!("SELECT source_uuid FROM {}", meta.job_rows("progress", job));
         let origin = Origin::default().through(&control.first::<String>(sql).await?.unwrap_or_default());
         Ok(Self {
             sql: RepairSql::new(table.on_target().into_owned(), apply.session().flavor()),
@@ -232,9 +228,8 @@ impl RowRepair {
     pub(crate) async fn commit(&mut self) -> Result<(), Error> {
         // The shared lock on the fence row is held until the commit, so a new owner must wait for it.
         let sql = format!(
-            "SELECT epoch FROM {} WHERE {} LOCK IN SHARE MODE",
-            self.meta.table("fence"),
-            job_condition(&self.job)
+            "SELECT epoch FROM {} LOCK IN SHARE MODE",
+            self.meta.job_rows("fence", &self.job)
         );
         let found = self.apply.session().first::<u64>(sql).await?.map(Epoch);
         if found != Some(self.epoch) {

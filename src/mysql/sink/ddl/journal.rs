@@ -37,9 +37,8 @@ pub(crate) struct Intent {
 /// Returns the job's unfinished schema change, if any.
 pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
     let sql = format!(
-        "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} WHERE {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
-        meta.table("ddl_journal"),
-        job_condition(job)
+        "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
+        meta.job_rows("ddl_journal", job)
     );
     let row: Option<(u64, String, String, String, String)> = session.first(sql).await?;
     Ok(row.map(|(seq, gtid, statement, before, after)| Intent {
@@ -73,11 +72,7 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 pub(super) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
     let (before, after) = hashes(attempt);
     [
-        format!(
-            "DELETE FROM {} WHERE {} AND state = 'intent'",
-            meta.table("ddl_journal"),
-            job_condition(job)
-        ),
+        format!("DELETE FROM {} AND state = 'intent'", meta.job_rows("ddl_journal", job)),
         format!(
             "INSERT INTO {} (job, incarnation, commit_seq, gtid, statement, state, before_hash, after_hash) \
              VALUES ({}, {seq}, {}, {}, 'intent', {}, {})",

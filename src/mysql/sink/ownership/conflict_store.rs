@@ -71,21 +71,16 @@ pub(crate) fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Co
 /// Returns the statement that deletes the conflicts that paused this transaction. The retry records them again.
 pub(crate) fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
     format!(
-        "DELETE FROM {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
-        meta.table("conflict"),
-        job_condition(job),
+        "DELETE FROM {} AND gtid = {} AND decision = '{PAUSED}'",
+        meta.job_rows("conflict", job),
         quote::text(gtid)
     )
 }
 
 /// Returns the statement that deletes all but the newest records.
 pub(crate) fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) -> String {
-    format!(
-        "DELETE FROM {} WHERE {} AND number <= {}",
-        meta.table("conflict"),
-        job_condition(job),
-        last.saturating_sub(kept)
-    )
+    let job_rows = meta.job_rows("conflict", job);
+    format!("DELETE FROM {job_rows} AND number <= {}", last.saturating_sub(kept))
 }
 
 /// Returns the statement that records that the paused transaction succeeded on retry.

@@ -99,11 +99,7 @@ async fn acquire_error(session: &mut Session, meta: &Meta, request: &AcquireRequ
 
 /// Returns how many consecutive previous owners died right after taking the job.
 pub(crate) async fn crash_count(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
-    let sql = format!(
-        "SELECT consecutive_crashes FROM {} WHERE {}",
-        meta.table("fence"),
-        job_condition(job)
-    );
+    let sql = format!("SELECT consecutive_crashes FROM {}", meta.job_rows("fence", job));
     Ok(session.first(sql).await?.unwrap_or_default())
 }
 
@@ -248,9 +244,8 @@ pub(crate) async fn release(
     );
     let is_ours = session.execute(sql).await? == 1;
     let sql = format!(
-        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id <> {}",
-        meta.table("session"),
-        job_condition(job),
+        "DELETE FROM {} AND epoch = {epoch} AND connection_id <> {}",
+        meta.job_rows("session", job),
         ending.unwrap_or_default()
     );
     session.execute(sql).await?;

@@ -198,6 +198,11 @@ impl Meta {
         quote::qualified(&self.schema, table)
     }
 
+    /// Returns `TABLE WHERE CONDITION`, which follows `FROM` to select a job's rows in a meta table.
+    pub fn job_rows(&self, table: &str, job: &JobId) -> String {
+        format!("{} WHERE {}", self.table(table), job_condition(job))
+    }
+
     /// The schema's name, unquoted.
     pub fn schema(&self) -> &str {
         &self.schema
@@ -246,7 +251,7 @@ impl Meta {
     }
 
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
-        let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), job_condition(job)));
+        let deletes = TABLES.map(|table| format!("DELETE FROM {}", self.job_rows(table.name, job)));
         deletes.join("; ")
     }
 

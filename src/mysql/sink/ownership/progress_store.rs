@@ -36,9 +36,8 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
     );
     session.execute(sql).await?;
     let sql = format!(
-        "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos, fingerprint FROM {} WHERE {} FOR UPDATE",
-        meta.table("progress"),
-        job_condition(job)
+        "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos, fingerprint FROM {} FOR UPDATE",
+        meta.job_rows("progress", job)
     );
     let row: Option<Columns> = session.first(sql).await?;
     let (seq, executed, source_uuid, file, offset, fingerprint) =
@@ -46,11 +45,7 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
     let executed =
         TransactionSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
     let acknowledged = session
-        .first::<String>(format!(
-            "SELECT gtid_set FROM {} WHERE {}",
-            meta.table("acknowledged"),
-            job_condition(job)
-        ))
+        .first::<String>(format!("SELECT gtid_set FROM {}", meta.job_rows("acknowledged", job)))
         .await?;
     Ok(Progress {
         acknowledged: acknowledged.map(|text| parse_set(session, &text)).transpose()?,
@@ -92,7 +87,7 @@ async fn read_json<T: DeserializeOwned>(
     job: &JobId,
     table: &str,
 ) -> Result<Option<T>, Error> {
-    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table(table), job_condition(job));
+    let sql = format!("SELECT definition FROM {}", meta.job_rows(table, job));
     let Some(text) = session.first::<String>(sql).await? else {
         return Ok(None);
     };
@@ -102,10 +97,9 @@ async fn read_json<T: DeserializeOwned>(
 
 pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
-        "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} WHERE {} \
+        "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} \
          ORDER BY ordinal",
-        meta.table("copy"),
-        job_condition(job)
+        meta.job_rows("copy", job)
     );
     type Columns = (String, String, String, u64, Option<u64>, String, String, String);
     let rows: Vec<Columns> = session.rows(sql).await?;
@@ -138,9 +132,8 @@ fn is_copied(state: &str) -> bool {
 /// that the job never had to copy has no copy row, and counts as complete.
 pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId, table: &TableName) -> Result<bool, Error> {
     let sql = format!(
-        "SELECT state FROM {} WHERE {} AND schema_name = {} AND table_name = {} LOCK IN SHARE MODE",
-        meta.table("copy"),
-        job_condition(job),
+        "SELECT state FROM {} AND schema_name = {} AND table_name = {} LOCK IN SHARE MODE",
+        meta.job_rows("copy", job),
         quote::text(&table.schema),
         quote::text(&table.table)
     );
@@ -149,11 +142,8 @@ pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId,
 }
 
 pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
-    let sql = format!(
-        "SELECT definition FROM {} WHERE {} ORDER BY ordinal",
-        meta.table("table_definition"),
-        job_condition(job)
-    );
+    let job_rows = meta.job_rows("table_definition", job);
+    let sql = format!("SELECT definition FROM {job_rows} ORDER BY ordinal");
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
     definitions
         .iter()
@@ -266,9 +256,8 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
         .collect();
     (!names.is_empty()).then(|| {
         format!(
-            "DELETE FROM {} WHERE {} AND (schema_name, table_name) IN ({})",
-            meta.table(of),
-            job_condition(job),
+            "DELETE FROM {} AND (schema_name, table_name) IN ({})",
+            meta.job_rows(of, job),
             names.join(", ")
         )
     })

@@ -56,11 +56,8 @@ pub(crate) async fn register(
 
 /// Removes the registration of a session that has ended.
 pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
-    let sql = format!(
-        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id = {conn_id}",
-        meta.table("session"),
-        job_condition(job)
-    );
+    let job_rows = meta.job_rows("session", job);
+    let sql = format!("DELETE FROM {job_rows} AND epoch = {epoch} AND connection_id = {conn_id}");
     control.execute(sql).await.map(drop)
 }
 
@@ -108,11 +105,7 @@ pub(super) async fn kill_older(
         }
         sleep(CLEAR_DELAY).await;
     }
-    let sql = format!(
-        "DELETE FROM {} WHERE {} AND epoch < {epoch}",
-        meta.table("session"),
-        job_condition(job)
-    );
+    let sql = format!("DELETE FROM {} AND epoch < {epoch}", meta.job_rows("session", job));
     session.execute(sql).await.map(drop)
 }
 
@@ -145,11 +138,8 @@ pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, j
 }
 
 async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {
-    let sql = format!(
-        "SELECT connection_id FROM {} WHERE {} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = connection_id",
-        meta.table("session"),
-        job_condition(job)
-    );
+    let job_rows = meta.job_rows("session", job);
+    let sql = format!("SELECT connection_id FROM {job_rows} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = connection_id");
     session.rows(sql).await
 }
 

@@ -109,12 +109,7 @@ impl Ownership {
         let Some(mut session) = self.open().await? else {
             return Ok(None);
         };
-        let sql = format!(
-            "SELECT {} FROM {} WHERE {}",
-            kind.column(),
-            self.meta.table("verification"),
-            job_condition(job)
-        );
+        let sql = format!("SELECT {} FROM {}", kind.column(), self.meta.job_rows("verification", job));
         let report = session.first::<Option<String>>(sql).await?;
         session.close().await;
         Ok(report.flatten())
@@ -132,11 +127,10 @@ impl Ownership {
         let text = quote::text(report);
         let sql = format!(
             // Nothing is stored if the job has been purged in the meantime.
-            "INSERT INTO {} (job, incarnation, {column}) SELECT job, incarnation, {text} FROM {} WHERE {} ON DUPLICATE KEY UPDATE {column} = \
+            "INSERT INTO {} (job, incarnation, {column}) SELECT job, incarnation, {text} FROM {} ON DUPLICATE KEY UPDATE {column} = \
              VALUES({column})",
             self.meta.table("verification"),
-            self.meta.table("fence"),
-            job_condition(job)
+            self.meta.job_rows("fence", job)
         );
         session.execute(sql).await?;
         session.close().await;
@@ -227,11 +221,7 @@ impl OwnershipStore for Ownership {
         let Some(mut session) = self.open().await? else {
             return Ok(TargetInspection::default());
         };
-        let sql = format!(
-            "SELECT gtid_set FROM {} WHERE {}",
-            self.meta.table("progress"),
-            job_condition(job)
-        );
+        let sql = format!("SELECT gtid_set FROM {}", self.meta.job_rows("progress", job));
         let text: Option<String> = session.first(sql).await?;
         let executed = TransactionSet::parse(&text.unwrap_or_default())
             .map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
