@@ -66,10 +66,8 @@ impl<'a> AddressCheck<'a> {
 
     async fn other_server(&self) -> Result<Option<Error>, Error> {
         let mut session = Session::connect(self.database).await?;
-        let is_same = session
-            .first(format!("SELECT IS_USED_LOCK('{}') IS NOT NULL", self.lock))
-            .await?
-            == Some(true);
+        let sql = format!("SELECT IS_USED_LOCK('{}') IS NOT NULL", self.lock);
+        let is_same = session.first(sql).await? == Some(true);
         let found = match session.server_uuid() {
             uuid if uuid == self.server_uuid => "a server that was restarted or replaced by a clone".to_owned(),
             uuid => format!("server {uuid} instead of {}", self.server_uuid),

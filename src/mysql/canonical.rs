@@ -59,10 +59,8 @@ pub enum CanonicalError {
 /// Sets a session up for `select_list`.
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
     let settings = session.flavor().session_settings(&SESSION_SETTINGS);
-    session
-        .execute(format!("{settings}; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ"))
-        .await
-        .map(drop)
+    let sql = format!("{settings}; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ");
+    session.execute(sql).await.map(drop)
 }
 
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON

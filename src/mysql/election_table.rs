@@ -27,9 +27,8 @@ pub(crate) async fn apply(
     step: &CandidateStep,
 ) -> Result<ElectionQueue, Error> {
     let mut session = Session::connect(database).await?;
-    session
-        .execute(format!("{SETTINGS}; USE {}", quote::identifier(schema)))
-        .await?;
+    let sql = format!("{SETTINGS}; USE {}", quote::identifier(schema));
+    session.execute(sql).await?;
     let name = quote::text(election);
     let queue = match (read(&mut session, &name, "").await?, step) {
         (queue, CandidateStep::Observe) => queue.unwrap_or_default(),
@@ -77,16 +76,14 @@ async fn write(session: &mut Session, name: &str, step: &CandidateStep) -> Resul
     let before = leader(&queue);
     queue.apply(step);
     if leader(&queue) != before {
-        session
-            .execute(format!("UPDATE peer_leader SET {} WHERE name = {name}", leader(&queue)))
-            .await?;
+        let sql = format!("UPDATE peer_leader SET {} WHERE name = {name}", leader(&queue));
+        session.execute(sql).await?;
     }
-    session
-        .execute(format!(
-            "UPDATE peer_election SET queue = {} WHERE name = {name}; COMMIT",
-            json_of(&queue)
-        ))
-        .await?;
+    let sql = format!(
+        "UPDATE peer_election SET queue = {} WHERE name = {name}; COMMIT",
+        json_of(&queue)
+    );
+    session.execute(sql).await?;
     Ok(queue)
 }
 

@@ -40,18 +40,16 @@ impl Grants {
         } else {
             "''"
         };
-        let who = session
-            .first::<(String, String)>(format!("SELECT {roles}, CURRENT_USER()"))
-            .await?;
+        let sql = format!("SELECT {roles}, CURRENT_USER()");
+        let who = session.first::<(String, String)>(sql).await?;
         let (roles, account) = who.unwrap_or_default();
         let with = if roles.is_empty() || roles == "NONE" {
             String::new()
         } else {
             format!(" USING {roles}")
         };
-        let lines = session
-            .rows::<String>(format!("SHOW GRANTS FOR CURRENT_USER(){with}"))
-            .await?;
+        let sql = format!("SHOW GRANTS FOR CURRENT_USER(){with}");
+        let lines = session.rows::<String>(sql).await?;
         Ok(Self {
             flavor,
             ..Self::new(&account, lines.iter().map(String::as_str))
@@ -188,9 +186,8 @@ pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<A
     session.execute("SET SESSION sql_mode = ''").await?;
     let mut privileges = AccountPrivileges::default();
     for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
-        let lines = session
-            .rows::<String>(format!("SHOW GRANTS FOR {}", flavor.grantee(&user, &host)))
-            .await?;
+        let sql = format!("SHOW GRANTS FOR {}", flavor.grantee(&user, &host));
+        let lines = session.rows::<String>(sql).await?;
         let lines = lines.iter().filter_map(|line| parse(line));
         for line in lines.filter(|line| is_holder || line.object != GLOBAL) {
             for privilege in &line.privileges {

@@ -104,9 +104,8 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
         ObjectKind::Event => 3,
     };
     session.execute("SET SESSION sql_mode = ''").await?;
-    let row: Option<mysql_async::Row> = session
-        .first(format!("SHOW CREATE {} {}", object.kind, quoted(object)))
-        .await?;
+    let sql = format!("SHOW CREATE {} {}", object.kind, quoted(object));
+    let row: Option<mysql_async::Row> = session.first(sql).await?;
     let Some((mut statement, row)) = row.and_then(|row| Some((row.get_opt::<String, _>(at)?.ok()?, row))) else {
         return Err(session.unexpected(format!("no definition of {object}"), "a definition in UTF-8"));
     };
@@ -182,15 +181,11 @@ pub(crate) async fn try_trigger(session: &mut Session, trial_schema: &str, defin
         .await?;
     let schema = quote::identifier(trial_schema);
     let copy = quote::qualified(trial_schema, &table.table);
-    session
-        .execute(format!(
-            "SET SESSION sql_log_bin = 0; CREATE SCHEMA IF NOT EXISTS {schema}; DROP TABLE IF EXISTS {copy}"
-        ))
-        .await?;
+    let sql = format!("SET SESSION sql_log_bin = 0; CREATE SCHEMA IF NOT EXISTS {schema}; DROP TABLE IF EXISTS {copy}");
+    session.execute(sql).await?;
     let trial = async {
-        session
-            .execute(format!("CREATE TABLE {copy} LIKE {}", quote::table(table)))
-            .await?;
+        let sql = format!("CREATE TABLE {copy} LIKE {}", quote::table(table));
+        session.execute(sql).await?;
         run_in(session, trial_schema, definition).await
     };
     let outcome = trial.await;
@@ -224,13 +219,11 @@ async fn run_in(session: &mut Session, schema: &str, definition: &ObjectDefiniti
     if !creates(object, statement) || settings.iter().any(|(name, _)| !SETTINGS.contains(&name.as_str())) {
         return Err(session.unexpected("a different kind of statement", format!("the definition of {object}")));
     }
-    session
-        .execute(format!("USE {}; SET SESSION sql_mode = ''", quote::identifier(schema)))
-        .await?;
+    let sql = format!("USE {}; SET SESSION sql_mode = ''", quote::identifier(schema));
+    session.execute(sql).await?;
     for (name, value) in settings {
-        session
-            .execute(format!("SET SESSION {name} = {}", quote::text(value)))
-            .await?;
+        let sql = format!("SET SESSION {name} = {}", quote::text(value));
+        session.execute(sql).await?;
     }
     // The text is user-supplied, and `SHOW CREATE` can turn it into several statements, because it converts one Shift JIS
     // character into a backslash. To rule that out, prepare the statement first. The server reports `NOT_PREPARABLE` only if the
@@ -251,9 +244,8 @@ pub(crate) async fn set_events(session: &mut Session, events: &[ServerObject], e
             let user = quote::identifier(user);
             let host = quote::identifier(host);
             let status = if enable { "ENABLE" } else { "DISABLE" };
-            session
-                .execute(format!("ALTER DEFINER = {user}@{host} EVENT {} {status}", quoted(event)))
-                .await?;
+            let sql = format!("ALTER DEFINER = {user}@{host} EVENT {} {status}", quoted(event));
+            session.execute(sql).await?;
         }
     }
     Ok(())

@@ -115,9 +115,8 @@ impl<'a> LockedDecision<'a> {
         let created = async {
             // Create the other meta tables too, so that jobs which read this server recognise the schema as a meta schema.
             meta.ensure(self.session).await?;
-            self.session
-                .execute(format!("CREATE TABLE IF NOT EXISTS {} ({COLUMNS}) ENGINE=InnoDB", self.table))
-                .await
+            let sql = format!("CREATE TABLE IF NOT EXISTS {} ({COLUMNS}) ENGINE=InnoDB", self.table);
+            self.session.execute(sql).await
         };
         created.await.and(self.set_access("GLOBAL", access).await)
     }
@@ -176,9 +175,8 @@ impl<'a> LockedDecision<'a> {
             );
             self.session.execute(sql).await?;
         }
-        self.session
-            .first(format!("SELECT reverse_start_gtid_set FROM {table} WHERE id = {id}"))
-            .await
+        let sql = format!("SELECT reverse_start_gtid_set FROM {table} WHERE id = {id}");
+        self.session.first(sql).await
     }
 
     pub(super) async fn open(mut self) -> Result<(), Error> {
@@ -208,11 +206,8 @@ impl<'a> LockedDecision<'a> {
                     let table = &self.table;
                     let id = quote::text(&self.terms.id);
                     let stale = "read_only_before IS NOT NULL AND is_committed IS NOT TRUE";
-                    self.session
-                        .execute(format!(
-                            "UPDATE {table} SET is_committed = 0, is_settled = 1 WHERE id != {id} AND {stale}"
-                        ))
-                        .await?;
+                    let sql = format!("UPDATE {table} SET is_committed = 0, is_settled = 1 WHERE id != {id} AND {stale}");
+                    self.session.execute(sql).await?;
                 }
                 ServerChange::EnableEvents(enable) => {
                     stored_programs::set_events(self.session, &self.terms.events, enable).await?
@@ -232,12 +227,11 @@ impl<'a> LockedDecision<'a> {
             row.is_settled
         );
         let id = quote::text(&self.terms.id);
-        self.session
-            .execute(format!(
-                "INSERT INTO {} SET id = {id}, {values} ON DUPLICATE KEY UPDATE {values}",
-                self.table
-            ))
-            .await?;
+        let sql = format!(
+            "INSERT INTO {} SET id = {id}, {values} ON DUPLICATE KEY UPDATE {values}",
+            self.table
+        );
+        self.session.execute(sql).await?;
         self.server.row = row;
         Ok(())
     }

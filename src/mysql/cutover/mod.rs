@@ -38,9 +38,8 @@ pub(crate) async fn run_command(database: &DatabaseSpec, meta_schema: &str, orde
         return Err(credentials::forbidden_schema(database, "*"));
     }
     let flavor = session.flavor();
-    session
-        .execute(format!("SET NAMES utf8mb4; {}", flavor.session_settings(&SETTINGS)))
-        .await?;
+    let sql = format!("SET NAMES utf8mb4; {}", flavor.session_settings(&SETTINGS));
+    session.execute(sql).await?;
     let mut answer = ServerReply {
         server_uuid: session.server_uuid().to_owned(),
         address: (database.host.clone(), database.port),

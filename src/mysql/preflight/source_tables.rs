@@ -274,9 +274,8 @@ async fn check_table(
         }
         Err(error) => return Err(error),
     };
-    let reading = session
-        .first::<u8>(format!("SELECT 1 FROM {} LIMIT 0", quote::table(name)))
-        .await;
+    let sql = format!("SELECT 1 FROM {} LIMIT 0", quote::table(name));
+    let reading = session.first::<u8>(sql).await;
     match reading {
         Ok(_) => {}
         Err(error) if error.disposition() == Disposition::Fatal => {

@@ -147,9 +147,8 @@ impl Recovery<'_> {
         let reading = async {
             let insert = format!("INSERT INTO {scratch} (n, label) {}", self.numbers());
             session.execute(insert).await?;
-            session
-                .rows(format!("SELECT n, {} FROM {scratch}", utf8_bytes("label")))
-                .await
+            let sql = format!("SELECT n, {} FROM {scratch}", utf8_bytes("label"));
+            session.rows(sql).await
         };
         let found = reading.await;
         if !found.as_ref().is_err_and(Error::is_connection_gone) {

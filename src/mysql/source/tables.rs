@@ -75,10 +75,8 @@ async fn missing_tables(session: &mut Session, spec: &JobSpec, named: &[Selected
     }
     let listed = inspect::collations(session, &names).await?;
     for name in names.into_iter().filter(|name| !listed.contains_key(name)) {
-        match session
-            .execute(format!("SELECT 1 FROM {} LIMIT 0", quote::table(&name)))
-            .await
-        {
+        let sql = format!("SELECT 1 FROM {} LIMIT 0", quote::table(&name));
+        match session.execute(sql).await {
             Err(error) if error.is_connection_gone() => return Err(error),
             Err(error)
                 if error
@@ -233,12 +231,11 @@ pub(crate) async fn tables_in_schema(session: &mut Session, schema: &str) -> Res
     if !Grants::read(session).await?.has("SELECT", schema) {
         return Ok(Vec::new());
     }
-    session
-        .rows(format!(
-            "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_TYPE <> 'VIEW' ORDER BY 1",
-            quote::text(schema)
-        ))
-        .await
+    let sql = format!(
+        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_TYPE <> 'VIEW' ORDER BY 1",
+        quote::text(schema)
+    );
+    session.rows(sql).await
 }
 
 /// Whether the schema holds peer's own tables (docs/algorithms/fenced-commit.md).

@@ -325,9 +325,8 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
 
 /// Creates the shadow schema and locks it against other jobs.
 async fn lock_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
-    let taken: Option<Option<i64>> = session
-        .first(format!("SELECT GET_LOCK({}, {})", schema_lock_name(schema), wait.as_secs()))
-        .await?;
+    let sql = format!("SELECT GET_LOCK({}, {})", schema_lock_name(schema), wait.as_secs());
+    let taken: Option<Option<i64>> = session.first(sql).await?;
     if taken.flatten() != Some(1) {
         return Err(Error::timed_out(
             session.address(),
@@ -368,10 +367,8 @@ async fn drop_tables(session: &mut Session, schema: &str, tables: &[String]) -> 
 /// Sets whether the session's statements are written to the binlog. If the account lacks the privilege to change this setting,
 /// the statements are always logged.
 async fn log_statements(session: &mut Session, are_logged: bool) -> Result<(), Error> {
-    match session
-        .execute(format!("SET SESSION sql_log_bin = {}", u8::from(are_logged)))
-        .await
-    {
+    let sql = format!("SET SESSION sql_log_bin = {}", u8::from(are_logged));
+    match session.execute(sql).await {
         Err(error) if error.server_code().is_none() || error.is_connection_gone() => Err(error),
         _ => Ok(()),
     }

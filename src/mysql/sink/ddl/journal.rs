@@ -153,10 +153,8 @@ impl Marker {
     pub(crate) async fn remove(&self, session: &mut Session) -> Result<(), Error> {
         let before = self.meta.table(&self.before);
         let after = self.meta.table(&self.after);
-        session
-            .execute(format!("DROP TABLE IF EXISTS {before}, {after}"))
-            .await
-            .map(drop)
+        let sql = format!("DROP TABLE IF EXISTS {before}, {after}");
+        session.execute(sql).await.map(drop)
     }
 }
 

@@ -322,12 +322,10 @@ async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationT
 
 async fn truncate(quoted_table: &str, committer: &mut Committer) -> Result<(), Error> {
     let session = committer.session().session();
-    session
-        .execute(format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}"))
-        .await?;
+    let sql = format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}");
+    session.execute(sql).await?;
     let truncated = session.execute(format!("TRUNCATE TABLE {quoted_table}")).await;
-    session
-        .execute(format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_S}"))
-        .await?;
+    let sql = format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_S}");
+    session.execute(sql).await?;
     truncated.map(drop)
 }

@@ -27,12 +27,11 @@ pub(crate) struct RecordedConflicts {
 
 pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result<RecordedConflicts, Error> {
     let table = meta.table("conflict");
-    let last = session
-        .first::<u64>(format!(
-            "SELECT CAST(COALESCE(MAX(number), 0) AS UNSIGNED) FROM {table} WHERE {}",
-            job_condition(job)
-        ))
-        .await?;
+    let sql = format!(
+        "SELECT CAST(COALESCE(MAX(number), 0) AS UNSIGNED) FROM {table} WHERE {}",
+        job_condition(job)
+    );
+    let last = session.first::<u64>(sql).await?;
     let sql = format!(
         "SELECT gtid, COUNT(*) FROM {table} WHERE {} AND decision = '{PAUSED}' GROUP BY gtid",
         job_condition(job)

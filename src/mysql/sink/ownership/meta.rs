@@ -213,12 +213,11 @@ impl Meta {
     /// # Errors
     /// `Unsuitable` if the schema's `fence` table belongs to an application or to another version of the meta schema.
     pub async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
-        let comment: Option<String> = session
-            .first(format!(
-                "SELECT table_comment FROM information_schema.tables WHERE table_schema = {} AND table_name = 'fence'",
-                quote::text(&self.schema)
-            ))
-            .await?;
+        let sql = format!(
+            "SELECT table_comment FROM information_schema.tables WHERE table_schema = {} AND table_name = 'fence'",
+            quote::text(&self.schema)
+        );
+        let comment: Option<String> = session.first(sql).await?;
         match comment {
             None => Ok(false),
             Some(comment) if comment == FENCE_COMMENT => Ok(true),
@@ -258,12 +257,11 @@ impl Meta {
     /// Creates the schema and its tables. `fence` is created last because it marks the schema as complete. If creation is
     /// interrupted, the next owner therefore finishes it.
     async fn create(&self, session: &mut Session) -> Result<(), Error> {
-        let exists: Option<String> = session
-            .first(format!(
-                "SELECT schema_name FROM information_schema.schemata WHERE schema_name = {}",
-                quote::text(&self.schema)
-            ))
-            .await?;
+        let sql = format!(
+            "SELECT schema_name FROM information_schema.schemata WHERE schema_name = {}",
+            quote::text(&self.schema)
+        );
+        let exists: Option<String> = session.first(sql).await?;
         if exists.is_none() {
             let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&self.schema));
             session.execute(sql).await?;

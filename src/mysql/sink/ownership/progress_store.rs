@@ -44,9 +44,8 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         row.ok_or_else(|| session.unexpected("no progress", "the row inserted a moment ago"))?;
     let executed =
         TransactionSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
-    let acknowledged = session
-        .first::<String>(format!("SELECT gtid_set FROM {}", meta.job_rows("acknowledged", job)))
-        .await?;
+    let sql = format!("SELECT gtid_set FROM {}", meta.job_rows("acknowledged", job));
+    let acknowledged = session.first::<String>(sql).await?;
     Ok(Progress {
         acknowledged: acknowledged.map(|text| parse_set(session, &text)).transpose()?,
         seq: Seq(seq),

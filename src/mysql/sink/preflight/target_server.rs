@@ -12,12 +12,11 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
-    let flags = session
-        .first::<(bool, bool)>(format!(
-            "SELECT @@GLOBAL.read_only, {}",
-            session.flavor().global_or_off("super_read_only")
-        ))
-        .await?;
+    let sql = format!(
+        "SELECT @@GLOBAL.read_only, {}",
+        session.flavor().global_or_off("super_read_only")
+    );
+    let flags = session.first::<(bool, bool)>(sql).await?;
     let check = Check::new(ErrorCode::TargetReadOnly, "target");
     let (found, fix) = match flags {
         Some((false, false)) => return Ok(check.ok("writable")),

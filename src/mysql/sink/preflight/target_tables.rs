@@ -173,9 +173,8 @@ async fn data_loss_warning(
     let rows = match estimate.first().copied().flatten() {
         Some(estimate) if estimate > COUNTED_ROWS_MAX => format!("about {estimate}"),
         _ => {
-            let counted = session
-                .first::<u64>(format!("SELECT COUNT(*) FROM {}", quote::table(name)))
-                .await?;
+            let sql = format!("SELECT COUNT(*) FROM {}", quote::table(name));
+            let counted = session.first::<u64>(sql).await?;
             counted.unwrap_or(0).to_string()
         }
     };

@@ -135,11 +135,8 @@ impl ApplySession {
     pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let mut session = Session::connect_for_rows(spec).await?;
         let settings = session.flavor().session_settings(&APPLY_SETTINGS);
-        session
-            .execute(format!(
-                "SET NAMES utf8mb4; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; {STRICT}; {settings}"
-            ))
-            .await?;
+        let sql = format!("SET NAMES utf8mb4; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; {STRICT}; {settings}");
+        session.execute(sql).await?;
         session.keep_alive();
         let limit: Option<u64> = session.first("SELECT @@max_allowed_packet").await?;
         let packet_bytes_max = limit.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(PACKET_BYTES);

@@ -69,12 +69,8 @@ pub(crate) async fn read_progress(
     const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
     let table = quote::qualified(meta_schema, "progress");
     let job = quote::text(&job.0);
-    match session
-        .first::<String>(format!(
-            "SELECT gtid_set FROM {table} WHERE job = {job} AND commit_seq > 0 ORDER BY incarnation DESC"
-        ))
-        .await
-    {
+    let sql = format!("SELECT gtid_set FROM {table} WHERE job = {job} AND commit_seq > 0 ORDER BY incarnation DESC");
+    match session.first::<String>(sql).await {
         Err(error) if NO_SUCH_TABLE.contains(&error.server_code()) => Ok(None),
         found => found?.map(|text| parse_set(session, &text)).transpose(),
     }

@@ -22,9 +22,8 @@ pub(crate) async fn resolve(session: &mut Session, text: &[u8], source: &mut Ddl
     let Some(name) = source.time_zone.as_ref().filter(|zone| !zone.starts_with(['+', '-'])) else {
         return Ok(());
     };
-    session
-        .execute(format!("SET SESSION time_zone = {}", quote::text(name)))
-        .await?;
+    let sql = format!("SET SESSION time_zone = {}", quote::text(name));
+    session.execute(sql).await?;
     if let Some(offset) = fixed_offset(session).await? {
         source.time_zone = Some(offset);
         return Ok(());
