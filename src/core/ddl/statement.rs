@@ -241,10 +241,7 @@ fn table_of_index(cursor: &mut Cursor<'_>) -> Result<TableName> {
 fn drop(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
     if cursor.eat("table|tables") {
         cursor.eat("if exists");
-        let mut tables = vec![table(cursor)?];
-        while cursor.eat(",") {
-            tables.push(table(cursor)?);
-        }
+        let tables = cursor.separated(table)?;
         cursor.eat("restrict|cascade");
         return at_end(cursor, DdlStatement::DropTable(tables));
     }
@@ -262,12 +259,11 @@ fn drop(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
 
 fn rename(cursor: &mut Cursor<'_>) -> Result<DdlStatement> {
     cursor.eat("if exists");
-    let mut pairs = Vec::new();
-    while pairs.is_empty() || cursor.eat(",") {
+    let pairs = cursor.separated(|cursor| {
         let from = table(cursor)?;
         cursor.expect("to")?;
-        pairs.push((from, table(cursor)?));
-    }
+        Ok((from, table(cursor)?))
+    })?;
     at_end(cursor, DdlStatement::RenameTable(pairs))
 }
 

@@ -93,7 +93,6 @@ impl ForeignKey {
 
     /// Returns the text from `FOREIGN KEY` on. The parent is qualified unless it is in `schema`.
     pub fn body_sql(&self, schema: &str) -> String {
-        let list = |names: &[String]| names.iter().map(|name| quoted(name)).join(", ");
         let parent = if self.parent.schema == schema {
             quoted(&self.parent.table)
         } else {
@@ -105,8 +104,8 @@ impl ForeignKey {
         };
         format!(
             "FOREIGN KEY ({}) REFERENCES {parent} ({}){}{}",
-            list(&self.columns),
-            list(&self.parent_columns),
+            quoted_list(&self.columns),
+            quoted_list(&self.parent_columns),
             action("DELETE", self.on_delete),
             action("UPDATE", self.on_update)
         )
@@ -151,12 +150,12 @@ pub struct Period {
 
 impl Period {
     pub(super) fn sql(&self) -> String {
-        format!(
-            "PERIOD FOR {} ({})",
-            quoted(&self.name),
-            self.columns.iter().map(|name| quoted(name)).join(", ")
-        )
+        format!("PERIOD FOR {} ({})", quoted(&self.name), quoted_list(&self.columns))
     }
+}
+
+fn quoted_list(names: &[String]) -> String {
+    names.iter().map(|name| quoted(name)).join(", ")
 }
 
 /// The indexes and constraints that a statement adds.

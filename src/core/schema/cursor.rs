@@ -215,13 +215,19 @@ impl<'a> Cursor<'a> {
         if self.is_at_string() { self.string() } else { self.name() }
     }
 
-    /// Parses `(item, …)`.
-    pub(super) fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        self.expect("(")?;
+    /// Parses one or more items that are separated by commas.
+    pub(crate) fn separated<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut items = vec![item(self)?];
         while self.eat(",") {
             items.push(item(self)?);
         }
+        Ok(items)
+    }
+
+    /// Parses `(item, …)`.
+    pub(super) fn list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+        self.expect("(")?;
+        let items = self.separated(item)?;
         self.expect(")").map(|()| items)
     }
 

@@ -1,5 +1,7 @@
 //! Partitioning, and the clauses of ALTER TABLE that maintain partitions.
 
+use std::iter::once;
+
 use itertools::Itertools;
 
 use super::change::ChangeIntent;
@@ -252,25 +254,16 @@ impl Partitioning {
         if cursor.eat("all") {
             return Ok(self.partitions.iter().map(|partition| partition.name.clone()).collect());
         }
-        let mut names = vec![cursor.name()?];
-        while cursor.eat(",") {
-            names.push(cursor.name()?);
-        }
-        Ok(names)
+        cursor.separated(Cursor::name)
     }
 
     pub(super) fn expressions(&self) -> impl Iterator<Item = &Expression> {
-        [&self.method]
-            .into_iter()
-            .chain(&self.submethod)
-            .map(|method| &method.expression)
+        once(&self.method).chain(&self.submethod).map(|method| &method.expression)
     }
 
     pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
-        [&mut self.method]
-            .into_iter()
-            .chain(&mut self.submethod)
-            .map(|method| &mut method.expression)
+        let methods = once(&mut self.method).chain(&mut self.submethod);
+        methods.map(|method| &mut method.expression)
     }
 
     pub(super) fn options_mut(&mut self) -> impl Iterator<Item = &mut Options> {

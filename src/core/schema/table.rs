@@ -6,6 +6,7 @@ use super::alter::AlterClauses;
 use super::change::ChangeIntent;
 use super::collation::SqlCollation;
 use super::column::{ColumnDefault, ColumnDefinition};
+use super::compare::{Discrepancy, TablePart, differences};
 use super::constraint::{CheckConstraint, ForeignKey, Period};
 use super::cursor::Cursor;
 use super::data_type::DataType;
@@ -239,11 +240,8 @@ impl TableDefinition {
 
     /// Whether both tables have the same partitions, as far as their definitions show.
     pub fn has_partitions_of(&self, other: &Self) -> bool {
-        let is_certain = |found: &super::compare::DefinitionDifference| found.kind != super::compare::Discrepancy::Undecided;
-        let differences = super::compare::differences(self, other);
-        !differences
-            .iter()
-            .any(|found| found.part == super::compare::TablePart::Partitioning && is_certain(found))
+        let mut found = differences(self, other).into_iter();
+        !found.any(|found| found.part == TablePart::Partitioning && found.kind != Discrepancy::Undecided)
     }
 
     /// The largest key part that the table's engine allows, in bytes.
@@ -258,12 +256,9 @@ impl TableDefinition {
 
     pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
         let parts = self.indexes.iter().flat_map(|index| &index.parts);
-        let of_indexes = parts.filter_map(|part| {
-            if let KeyValue::Expression(own) = &part.key {
-                Some(own)
-            } else {
-                None
-            }
+        let of_indexes = parts.filter_map(|part| match &part.key {
+            KeyValue::Expression(own) => Some(own),
+            _ => None,
         });
         let partitions = self.partitioning.iter().flat_map(|own| &own.partitions);
         let bounds = partitions.filter_map(|partition| partition.bound.as_ref()?.1.as_ref());
@@ -276,12 +271,9 @@ impl TableDefinition {
     /// Returns the expressions that can refer to columns.
     pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
         let parts = self.indexes.iter_mut().flat_map(|index| &mut index.parts);
-        let of_indexes = parts.filter_map(|part| {
-            if let KeyValue::Expression(own) = &mut part.key {
-                Some(own)
-            } else {
-                None
-            }
+        let of_indexes = parts.filter_map(|part| match &mut part.key {
+            KeyValue::Expression(own) => Some(own),
+            _ => None,
         });
         let of_columns = self.columns.iter_mut().flat_map(ColumnDefinition::expressions_mut);
         let of_checks = self.checks.iter_mut().map(|check| &mut check.expression);
@@ -332,12 +324,9 @@ impl TableDefinition {
                 .for_each(|expression| expression.rename_columns(new_name));
         }
         let parts = self.indexes.iter_mut().flat_map(|index| &mut index.parts);
-        let of_indexes = parts.filter_map(|part| {
-            if let KeyValue::Column(name) = &mut part.key {
-                Some(name)
-            } else {
-                None
-            }
+        let of_indexes = parts.filter_map(|part| match &mut part.key {
+            KeyValue::Column(name) => Some(name),
+            _ => None,
         });
         let of_keys = self.foreign_keys.iter_mut().flat_map(|key| &mut key.columns);
         let of_period = self.period.iter_mut().flat_map(|period| &mut period.columns);
