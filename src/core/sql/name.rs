@@ -21,6 +21,11 @@ impl TableName {
         }
     }
 
+    /// Returns the name in lower case, as a server with `lower_case_table_names` compares it.
+    pub fn folded(&self) -> Self {
+        Self::new(self.schema.to_lowercase(), self.table.to_lowercase())
+    }
+
     /// Returns `` `schema`.`table` ``.
     pub fn quoted(&self) -> String {
         format!("{}.{}", quoted(&self.schema), quoted(&self.table))

@@ -167,8 +167,7 @@ pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BT
         );
         for (schema, table, collation, are_folded) in session.rows::<(String, String, Option<String>, bool)>(sql).await? {
             let found = TableName { schema, table };
-            let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
-            let is_found = |name: &&TableName| **name == found || are_folded && fold(name) == fold(&found);
+            let is_found = |name: &&TableName| **name == found || are_folded && name.folded() == found.folded();
             collations.extend(some.iter().filter(is_found).map(|name| (name.clone(), collation.clone())));
         }
     }
@@ -241,8 +240,7 @@ impl SchemaInfo {
 
     /// Finds a table and returns it with the server's spelling. A case-insensitive server matches any spelling.
     fn find(&self, name: &TableName) -> Option<(&TableName, &(String, Option<String>))> {
-        let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
-        let spelled_otherwise = || self.tables.iter().find(|(found, _)| fold(found) == fold(name));
+        let spelled_otherwise = || self.tables.iter().find(|(found, _)| found.folded() == name.folded());
         self.tables.get_key_value(name).or_else(spelled_otherwise)
     }
 }
@@ -402,8 +400,7 @@ pub struct UniqueIndexNames {
 impl UniqueIndexNames {
     /// Returns the names of a table's unique indexes. If the server ignores the case of table names, so does this lookup.
     pub fn get(&self, name: &TableName) -> impl Iterator<Item = &String> {
-        let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
-        let is_it = |(found, _): &(&TableName, &Vec<String>)| self.is_folding && fold(found) == fold(name);
+        let is_it = |(found, _): &(&TableName, &Vec<String>)| self.is_folding && found.folded() == name.folded();
         let spelled_otherwise = || self.by_table.iter().find(is_it).map(|(_, names)| names);
         self.by_table.get(name).or_else(spelled_otherwise).into_iter().flatten()
     }

@@ -159,14 +159,13 @@ impl<'a> DdlResolver<'a> {
 
     /// Gives the parents of foreign keys the server's spelling, and fills in the parent columns that a statement omits.
     fn resolve_parents(&self, definition: &mut TableDefinition, name: &TableName, folds_names: bool) -> Result<(), Unsupported> {
-        let fold = |name: &TableName| TableName::new(name.schema.to_lowercase(), name.table.to_lowercase());
         let primary_key = |table: &TableDefinition| Some(table.index(PRIMARY)?.columns().map(str::to_owned).collect::<Vec<_>>());
         let own_key = primary_key(definition);
         for key in &mut definition.foreign_keys {
             if folds_names {
-                let folded = fold(&key.parent);
+                let folded = key.parent.folded();
                 let mut names = self.tables.iter().map(|table| &table.name).chain([name]);
-                key.parent = names.find(|known| fold(known) == folded).cloned().unwrap_or(folded);
+                key.parent = names.find(|known| known.folded() == folded).cloned().unwrap_or(folded);
             }
             if key.parent_columns.is_empty() {
                 let found = if key.parent == *name {

@@ -469,10 +469,9 @@ impl Scope {
         if !self.is_folding {
             return name;
         }
-        let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
-        let folded = fold(&name);
-        let known = self.names_known.iter().find(|known| fold(known) == folded);
-        known.cloned().unwrap_or(TableName::new(folded.0, folded.1))
+        let folded = name.folded();
+        let known = self.names_known.iter().find(|known| known.folded() == folded);
+        known.cloned().unwrap_or(folded)
     }
 }
 

@@ -134,11 +134,7 @@ impl TableHistory {
     }
 
     fn folded(&self, name: &TableName) -> TableName {
-        if self.folds_names {
-            TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
-        } else {
-            name.clone()
-        }
+        if self.folds_names { name.folded() } else { name.clone() }
     }
 }
 
