@@ -15,7 +15,6 @@ use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy};
 use crate::core::job::status::LargeTransaction;
 use crate::core::kafka::split::ChangeCounts;
 use crate::core::kafka::table_changes::{affected_tables, after_ddl, after_scope_change, changes_keys};
-use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
@@ -404,13 +403,8 @@ impl<'a> KafkaApplier<'a> {
                 table: table.clone(),
             });
         }
-        if is_skipped
-            && ddl.kind == DdlKind::CreateTable
-            && let Some(DdlStep::Create { table, .. } | DdlStep::Replace { table, .. }) = ddl.steps.last()
-        {
-            let skipped = DdlStep::Catalog(CatalogChange::Skipped { table: table.clone() });
-            ddl.steps.pop();
-            ddl.steps.push(skipped);
+        if is_skipped {
+            ddl.skip_creation();
         }
         let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().selector())
             .map_err(|mut faults| KafkaError::Rules(faults.swap_remove(0)))?;

@@ -161,6 +161,16 @@ impl Ddl {
         matches!(self.steps.last(), Some(DdlStep::Create { has_rows: true, .. }))
     }
 
+    /// Turns a `CREATE TABLE` into a note that the table was skipped. Any other statement is left as it is.
+    pub fn skip_creation(&mut self) {
+        if self.kind == DdlKind::CreateTable
+            && let Some(step) = self.steps.last_mut()
+            && let DdlStep::Create { table, .. } | DdlStep::Replace { table, .. } = step
+        {
+            *step = DdlStep::Catalog(CatalogChange::Skipped { table: table.clone() });
+        }
+    }
+
     /// Returns the table or ghost table that the text of the statement creates or alters.
     pub fn defined_table(&self) -> Option<&TableName> {
         self.steps.iter().find_map(|step| match step {

@@ -14,7 +14,7 @@ use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress_edit::ListEdit;
-use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
+use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -327,12 +327,8 @@ impl DdlRun {
 /// Returns the schema change with the steps that this mode requires.
 fn with_mode(ddl: &Ddl, mode: DdlMode) -> Ddl {
     let mut ddl = ddl.clone();
-    if mode == DdlMode::Skip
-        && ddl.kind == DdlKind::CreateTable
-        && let Some(step) = ddl.steps.last_mut()
-        && let DdlStep::Create { table, .. } | DdlStep::Replace { table, .. } = step
-    {
-        *step = DdlStep::Catalog(CatalogChange::Skipped { table: table.clone() });
+    if mode == DdlMode::Skip {
+        ddl.skip_creation();
     }
     ddl
 }
