@@ -198,18 +198,12 @@ fn may_share_tables(spec: &JobSpec, other: &JobSpec) -> bool {
         (None, NamePattern::Exact(name)) => (name.to_lowercase(), true),
         (None, NamePattern::Regex(regex)) => (literal_prefix(regex.text()).to_lowercase(), false),
     };
-    let is_fixed = |rule: &TableRule| {
-        matches!(
-            (&rule.which.schema, &rule.which.table),
-            (NamePattern::Exact(_), Some(NamePattern::Exact(_)))
-        )
-    };
     let theirs: Vec<_> = rules_of(&other.tables, &other.selection).iter().map(schema).collect();
     let rules = rules_of(&spec.tables, &spec.selection);
     spec.sink.as_mysql().is_some()
         && rules
             .iter()
-            .filter(|rule| !is_fixed(rule))
+            .filter(|rule| !rule.which.is_exact())
             .map(schema)
             .any(|(own, is_whole)| {
                 theirs.iter().any(|(their, is_their_whole)| {

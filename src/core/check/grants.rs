@@ -237,18 +237,8 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
 /// Returns the `GRANT` scopes that an account needs to see every table that the job's patterns can match.
 pub(crate) fn pattern_scopes(spec: &JobSpec) -> Vec<GrantScope> {
     let rules = rules_of(&spec.tables, &spec.selection);
-    let is_pattern = |rule: &&TableRule| {
-        !matches!(
-            (&rule.which.schema, &rule.which.table),
-            (NamePattern::Exact(_), Some(NamePattern::Exact(_)))
-        )
-    };
-    scopes(
-        rules
-            .iter()
-            .filter(is_pattern)
-            .flat_map(|rule| schema_scopes(&rule.which.schema)),
-    )
+    let patterns = rules.iter().filter(|rule| !rule.which.is_exact());
+    scopes(patterns.flat_map(|rule| schema_scopes(&rule.which.schema)))
 }
 
 impl AccountGrants {

@@ -105,6 +105,13 @@ pub struct TablePattern {
     pub table: Option<NamePattern>,
 }
 
+impl TablePattern {
+    /// Whether the pattern names exactly one table.
+    pub fn is_exact(&self) -> bool {
+        matches!(self.schema, NamePattern::Exact(_)) && matches!(self.table, Some(NamePattern::Exact(_)))
+    }
+}
+
 /// An exact name, or a regular expression that must match the whole name. Serialized as a string, with slashes around a regular
 /// expression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -137,9 +137,7 @@ async fn check_unmatched_rules(
         let object = format!("tables {which} of the source");
         let check = Check::new(ErrorCode::NoTableSelected, &object);
         // Matching tables may exist, but be invisible to the account because it lacks a privilege.
-        if let Some(hidden) = check_visibility(spec, grants)
-            .filter(|_| !matches!(which.table, Some(NamePattern::Exact(_))) || matches!(which.schema, NamePattern::Regex(_)))
-        {
+        if let Some(hidden) = check_visibility(spec, grants).filter(|_| !which.is_exact()) {
             let found = "none that the account can see";
             findings.push(check.fail(found, hidden.expected, hidden.fix));
             continue;
