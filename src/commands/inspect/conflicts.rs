@@ -115,12 +115,8 @@ fn write_conflict(text: &mut String, conflict: &Conflict, width: u16) {
         author if conflict.reason.is_empty() => format!(" by {author}"),
         author => format!(" by {author}: {}", conflict.reason),
     };
-    write_wrapped(
-        text,
-        "decided",
-        &format!("{} at {}{by}", conflict.decision, conflict.at),
-        width,
-    );
+    let words = format!("{} at {}{by}", conflict.decision, conflict.at);
+    write_wrapped(text, "decided", &words, width);
     let origin = match conflict.gtid.as_str() {
         "" => "the copy".to_owned(),
         gtid if conflict.binlog_file.is_empty() => gtid.to_owned(),

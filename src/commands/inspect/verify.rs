@@ -296,12 +296,8 @@ impl ResponseText for VerifyView {
             }
         }
         if let Some(reason) = &report.reason {
-            write_wrapped(
-                &mut text,
-                "ended",
-                &format!("{reason}; run the same command to continue"),
-                width,
-            );
+            let words = format!("{reason}; run the same command to continue");
+            write_wrapped(&mut text, "ended", &words, width);
         }
         text
     }

@@ -366,12 +366,8 @@ impl ResponseText for PlanView {
         let digest: String = self.table.digest.chars().take(DIGEST_DIGITS).collect();
         let agree = self.table.agree;
         let peers = self.table.peers;
-        write_wrapped(
-            &mut text,
-            "table",
-            &format!("job table {digest}; identical on {agree} of {peers} live peers"),
-            width,
-        );
+        let words = format!("job table {digest}; identical on {agree} of {peers} live peers");
+        write_wrapped(&mut text, "table", &words, width);
         tables(&mut text, self, width);
         text.push('\n');
         text.push_str(&placement_text(&self.placement, &self.placement_summary, width));
@@ -440,31 +436,20 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
         } else {
             "again"
         };
-        write_wrapped(
-            text,
-            std::mem::take(&mut label),
-            &format!("{} ({why}), {}", table.source, rows(table)),
-            width,
-        );
+        let words = format!("{} ({why}), {}", table.source, rows(table));
+        write_wrapped(text, std::mem::take(&mut label), &words, width);
     }
     if copied.len() > 1 {
         let all = copied.iter().filter_map(|table| table.rows_estimate).sum();
-        write_wrapped(
-            text,
-            "",
-            &format!("{} tables, about {} rows in total", copied.len(), count(all)),
-            width,
-        );
+        let words = format!("{} tables, about {} rows in total", copied.len(), count(all));
+        write_wrapped(text, "", &words, width);
     }
     if !leaving.is_empty() {
         let shown = leaving.iter().take(TABLES_MAX).copied().collect::<Vec<_>>().join(", ");
         write_wrapped(text, "leaving", &format!("{shown}; their rows on the target are kept"), width);
     }
-    write_field(
-        text,
-        "others",
-        &format!("{} tables keep replicating", of(ScopeEffect::Stays).count()),
-    );
+    let words = format!("{} tables keep replicating", of(ScopeEffect::Stays).count());
+    write_field(text, "others", &words);
 }
 
 /// Formats a table's mapping: `shop.orders -> shop_dr.orders (id, total as amount) where id < 10`.

@@ -59,21 +59,15 @@ pub(super) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerO
 /// Returns the accounts that the query `holders` selects, plus every account that has been granted one of them as a role.
 async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<ServerObject>, Error> {
     let held = session.flavor().held_roles();
-    list(
-        session,
-        &format!("SELECT DISTINCT user, host FROM ({held}) held WHERE (role_user, role_host) IN ({holders})"),
-    )
-    .await
+    let sql = format!("SELECT DISTINCT user, host FROM ({held}) held WHERE (role_user, role_host) IN ({holders})");
+    list(session, &sql).await
 }
 
 /// Returns the accounts that are granted to others as roles.
 pub(super) async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     let held = session.flavor().held_roles();
-    list(
-        session,
-        &format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)"),
-    )
-    .await
+    let sql = format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)");
+    list(session, &sql).await
 }
 
 /// Returns the accounts that `read_only` does not stop.
@@ -87,11 +81,8 @@ pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject
 
 pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     if session.flavor().has_dynamic_privileges() {
-        grantees(
-            session,
-            "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
-        )
-        .await
+        let holders = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
+        grantees(session, holders).await
     } else {
         Ok(Vec::new())
     }
@@ -132,12 +123,8 @@ pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas:
         row.ok_or_else(|| session.unexpected(format!("no {account}"), "the account that was listed"))?;
     let mut grants = BTreeSet::new();
     let held = session.flavor().held_roles();
-    for holder in list(
-        session,
-        &format!("SELECT role_user, role_host FROM ({held}) held WHERE {is_it}"),
-    )
-    .await?
-    {
+    let sql = format!("SELECT role_user, role_host FROM ({held}) held WHERE {is_it}");
+    for holder in list(session, &sql).await? {
         for schema in schemas {
             grants.extend(grants_of(session, &holder, schema).await?);
         }

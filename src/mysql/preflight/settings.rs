@@ -51,12 +51,7 @@ const SOURCE_SETTINGS: [Setting; 5] = [
 const FULL_ROW_IMAGE: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL")];
 
 /// Without checksums, a corrupted binlog event may go undetected.
-const CHECKSUM: Setting = Setting {
-    id: ErrorCode::BinlogChecksum,
-    name: "binlog_checksum",
-    expected: "CRC32",
-    severity: Severity::Warn,
-};
+const CHECKSUM: Setting = recommended(ErrorCode::BinlogChecksum, "binlog_checksum", "CRC32");
 
 /// Checks the settings that a job cannot start without.
 pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {

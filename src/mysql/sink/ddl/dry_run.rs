@@ -306,7 +306,7 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
             .strip_prefix(PREFIX)
             .and_then(|rest| rest.split('_').next())
             .unwrap_or_default();
-        let sql = format!("SELECT IS_FREE_LOCK({})", lock_name(&format!("{PREFIX}{number}_")));
+        let sql = format!("SELECT IS_FREE_LOCK({})", quote::text(&format!("{PREFIX}{number}_")));
         if session.first::<Option<i64>>(sql).await?.flatten() == Some(1) {
             left.push(name);
         }
@@ -314,7 +314,7 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
     drop_tables(session, schema, &left).await?;
     // The server holds this lock until the session ends, for whatever reason.
     session
-        .first::<Option<i64>>(format!("SELECT GET_LOCK({}, 0)", lock_name(prefix)))
+        .first::<Option<i64>>(format!("SELECT GET_LOCK({}, 0)", quote::text(prefix)))
         .await?;
     let sql = format!(
         "CREATE TABLE {} (one INT PRIMARY KEY) ENGINE=InnoDB",
@@ -350,10 +350,6 @@ async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error
 
 fn schema_lock_name(schema: &str) -> String {
     quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
-}
-
-fn lock_name(prefix: &str) -> String {
-    quote::text(prefix)
 }
 
 async fn drop_tables(session: &mut Session, schema: &str, tables: &[String]) -> Result<(), Error> {

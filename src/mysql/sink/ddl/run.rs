@@ -167,15 +167,8 @@ impl DdlRun {
                 Attempt::Refused { before } => before.clone(),
                 _ => alteration::definition_hash(&current.unwrap_or_default()),
             };
-            write_intent(
-                &self.at.ddl,
-                &Attempt::Asked {
-                    restarts: self.restarts,
-                    before,
-                },
-                committer,
-            )
-            .await?;
+            let restarts = self.restarts;
+            write_intent(&self.at.ddl, &Attempt::Asked { restarts, before }, committer).await?;
         }
         Ok(())
     }

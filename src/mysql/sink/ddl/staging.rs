@@ -78,12 +78,8 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -
         } else {
             String::new()
         };
-        ddl_session::statement(
-            session,
-            &format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live)),
-            &[live],
-        )
-        .await?;
+        let sql = format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live));
+        ddl_session::statement(session, &sql, &[live]).await?;
     }
     discard(session, meta, live, &retired).await
 }
@@ -112,13 +108,8 @@ pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSche
         .zip(clauses)
         .filter(|(name, _)| !live.constraint_names().any(|own| own == *name));
     for (name, clause) in missing.collect::<Vec<_>>() {
-        match ddl_session::statement(
-            session,
-            &format!("ALTER TABLE {} ADD {clause}", quote::table(&table.name)),
-            &tables,
-        )
-        .await
-        {
+        let sql = format!("ALTER TABLE {} ADD {clause}", quote::table(&table.name));
+        match ddl_session::statement(session, &sql, &tables).await {
             // The live table may have an older definition.
             Err(error @ Error::Server { .. }) => {
                 warn!(table = %table.name, constraint = %name, %error, "a constraint cannot be restored")
@@ -142,10 +133,6 @@ async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &T
     if session.first::<u32>(sql).await?.is_none() || !table_exists(session, live).await? {
         return Ok(());
     }
-    ddl_session::statement(
-        session,
-        &format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other)),
-        &[live],
-    )
-    .await
+    let sql = format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other));
+    ddl_session::statement(session, &sql, &[live]).await
 }

@@ -260,12 +260,8 @@ impl Steps<'_> {
             for (from, to) in mapped::renames(self.at, pairs, moved, &departures) {
                 self.at.protected.check_writable(&to).map_err(Error::unsuitable)?;
                 let owner = after.tables().find(|table| table.target_name().schema == to.schema);
-                create::ensure_schema(
-                    self.session,
-                    &to.schema,
-                    owner.and_then(|table| after.catalog().collation(&table.name.schema)),
-                )
-                .await?;
+                let collation = owner.and_then(|table| after.catalog().collation(&table.name.schema));
+                create::ensure_schema(self.session, &to.schema, collation).await?;
                 // An earlier step of the same statement may have decided on a staging table that does not exist yet.
                 let is_staging = self
                     .at

@@ -222,30 +222,18 @@ pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version:
 
 /// Returns the statements that store the edited progress in commit `seq`. `before` is the progress before the edit.
 pub(crate) fn edit_statements(meta: &Meta, job: &JobId, seq: Seq, before: &Progress, edit: &ProgressEdit) -> Vec<String> {
+    let old_tables = edit.tables.replaced(&before.tables).map(|table| &table.name);
+    let old_copies = edit.copy.replaced(&before.copy).map(|row| &row.table);
     let mut statements = Vec::new();
-    statements.extend(delete_statement(
-        meta,
-        job,
-        "table_definition",
-        edit.tables.replaced(&before.tables).map(|table| &table.name),
-    ));
-    statements.extend(delete_statement(
-        meta,
-        job,
-        "copy",
-        edit.copy.replaced(&before.copy).map(|row| &row.table),
-    ));
-    statements.extend(
-        edit.tables
-            .changed()
-            .map(|(at, table)| table_statement(meta, job, at, seq, table)),
-    );
+    statements.extend(delete_statement(meta, job, "table_definition", old_tables));
+    statements.extend(delete_statement(meta, job, "copy", old_copies));
+    for (at, table) in edit.tables.changed() {
+        statements.push(table_statement(meta, job, at, seq, table));
+    }
     statements.extend(edit.copy.changed().map(|(at, row)| copy_statement(meta, job, at, row)));
-    statements.extend(
-        edit.catalog
-            .as_ref()
-            .map(|catalog| json_statement(meta, job, "catalog", catalog)),
-    );
+    if let Some(catalog) = &edit.catalog {
+        statements.push(json_statement(meta, job, "catalog", catalog));
+    }
     statements
 }
 

@@ -296,14 +296,8 @@ pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, insta
         .await?
         .filter(|found| found.instance == *instance)
     {
-        replace_owner(
-            session,
-            &meta,
-            job,
-            &format!("owner_id = '', owner_name = {}", quote::text(FenceRow::RETIRED)),
-            &rows_of(&found, job),
-        )
-        .await?;
+        let values = format!("owner_id = '', owner_name = {}", quote::text(FenceRow::RETIRED));
+        replace_owner(session, &meta, job, &values, &rows_of(&found, job)).await?;
     }
     Ok(())
 }

@@ -50,12 +50,8 @@ pub(crate) fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(T
 
 pub(crate) async fn disable(owner: &mut Owner, (table, check): &(TableName, String)) -> Result<(), Error> {
     let mut session = owner.connect_for_schema_change().await?;
-    ddl_session::alter(
-        &mut session,
-        table,
-        &format!("ALTER CHECK {} NOT ENFORCED", quote::identifier(check)),
-    )
-    .await?;
+    let clause = format!("ALTER CHECK {} NOT ENFORCED", quote::identifier(check));
+    ddl_session::alter(&mut session, table, &clause).await?;
     warn!(job = %owner.job(), %table, check, "a CHECK constraint rejected a row that the source accepted, and is no longer enforced");
     owner.close_session(session).await
 }

@@ -64,14 +64,8 @@ pub(crate) async fn others(
     tables: &[TableSchema],
     table: &TableSchema,
 ) -> Result<Vec<SharedTableWriter>, Error> {
-    writers_of(
-        session,
-        meta,
-        job,
-        tables.iter().filter(|other| other.name != table.name),
-        table.target_name(),
-    )
-    .await
+    let siblings = tables.iter().filter(|other| other.name != table.name);
+    writers_of(session, meta, job, siblings, table.target_name()).await
 }
 
 /// Returns the source tables, from `tables` and from other jobs, that are replicated into this target table.
