@@ -287,11 +287,9 @@ fn reason(error: &Error) -> String {
 
 fn with_schema(mut definition: ObjectDefinition, schema: &str) -> ObjectDefinition {
     schema.clone_into(&mut definition.object.scope);
-    definition
-        .object
-        .table
-        .iter_mut()
-        .for_each(|table| schema.clone_into(&mut table.schema));
+    if let Some(table) = &mut definition.object.table {
+        schema.clone_into(&mut table.schema);
+    }
     definition
 }
 

@@ -328,14 +328,12 @@ impl<'a> CopyRun<'a> {
         let programs = copy_programs(from, to, self.flags.follow, self.flags.allow_stronger_definers)
             .await
             .map_err(|error| CommandError::failed(error.fault()))?;
-        programs
-            .created
-            .iter()
-            .for_each(|object| self.print_message(&format!("Created {object}.")));
-        programs
-            .skipped
-            .iter()
-            .for_each(|object| self.print_message(&format!("Not created: {object}.")));
+        for object in &programs.created {
+            self.print_message(&format!("Created {object}."));
+        }
+        for object in &programs.skipped {
+            self.print_message(&format!("Not created: {object}."));
+        }
         Ok(programs)
     }
 

@@ -261,14 +261,12 @@ impl ResponseText for VerifyView {
             .filter(|result| result.definition_differences.len() + result.definition_notes.len() > 0)
         {
             let _ = writeln!(text, "{}: definition", result.source);
-            result
-                .definition_differences
-                .iter()
-                .for_each(|found| write_wrapped(&mut text, "", found, width));
-            result
-                .definition_notes
-                .iter()
-                .for_each(|note| write_wrapped(&mut text, "note", note, width));
+            for found in &result.definition_differences {
+                write_wrapped(&mut text, "", found, width);
+            }
+            for note in &result.definition_notes {
+                write_wrapped(&mut text, "note", note, width);
+            }
         }
         let mut named = report.tables.iter().flat_map(|result| &result.named);
         if named.any(|found| found.statement.is_some()) {

@@ -97,10 +97,9 @@ impl JobGrants {
             account
                 .statements
                 .retain(|statement| statement.need != GrantRequirement::CheckOnly);
-            account
-                .statements
-                .iter_mut()
-                .for_each(|statement| statement.reason.insert_str(0, "failback: "));
+            for statement in &mut account.statements {
+                statement.reason.insert_str(0, "failback: ");
+            }
             let reason = "sets read_only, and writes while read_only is ON; not needed with --wait-for-quiet";
             account.grant(
                 Always,

@@ -138,10 +138,9 @@ impl JobFile {
                     found.extend((name == full_key).then(Vec::new));
                 }
                 Content::Key(key, value) if section == full_key => {
-                    found
-                        .last_mut()
-                        .into_iter()
-                        .for_each(|item| item.push(format!("{key} = {}", inline(value))));
+                    if let Some(item) = found.last_mut() {
+                        item.push(format!("{key} = {}", inline(value)));
+                    }
                 }
                 Content::Key(key, value) if format!("{section}.{key}") == full_key => plain.push(inline(value)),
                 Content::Key(..) | Content::Comment(_) => {}

@@ -263,10 +263,9 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
         table.defaults = Some(defaults::read(session, &table).await?);
     }
     let is_unlogged = !table.cascades.is_empty() && cascades::has_unlogged_cascades(session).await?;
-    table
-        .cascades
-        .iter_mut()
-        .for_each(|cascade| cascade.is_unlogged = is_unlogged);
+    for cascade in &mut table.cascades {
+        cascade.is_unlogged = is_unlogged;
+    }
     Ok(table)
 }
 

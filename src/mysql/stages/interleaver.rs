@@ -259,10 +259,9 @@ impl Interleaver {
                 Ok(())
             }
             ReaderEvent::Xid(xid) => {
-                open_txn(&mut self.txn)?
-                    .details
-                    .iter_mut()
-                    .for_each(|details| details.xid = Some(xid));
+                if let Some(details) = &mut open_txn(&mut self.txn)?.details {
+                    details.xid = Some(xid);
+                }
                 Ok(())
             }
             ReaderEvent::Changes { changes, bytes } => self.push_changes(changes, bytes, out).await,

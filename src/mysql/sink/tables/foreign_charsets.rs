@@ -38,10 +38,9 @@ pub(super) async fn retry_create(
                 .columns
                 .iter_mut()
                 .find(|column| is_same_name(&column.name, own) && column.collation.is_some());
-            column
-                .zip(collation)
-                .into_iter()
-                .for_each(|(column, collation)| column.collation = Some(collation.nearest_on(server)));
+            if let Some((column, collation)) = column.zip(collation) {
+                column.collation = Some(collation.nearest_on(server));
+            }
         }
     };
     for key in &wanted.foreign_keys {
@@ -49,10 +48,9 @@ pub(super) async fn retry_create(
             .iter()
             .find(|other| other.name == key.parent)
             .map(|other| &*other.definition);
-        parent
-            .or((key.parent == *name).then_some(wanted))
-            .into_iter()
-            .for_each(|parent| follow(&key.columns, parent, &key.parent_columns));
+        if let Some(parent) = parent.or((key.parent == *name).then_some(wanted)) {
+            follow(&key.columns, parent, &key.parent_columns);
+        }
     }
     for child in made {
         let keys = child.definition.foreign_keys.iter().filter(|key| key.parent == *name);
