@@ -94,7 +94,7 @@ pub(crate) async fn fill(
             );
         }
         while let Some(row) = rows.next_if(|_| batch.is_empty() || sql.len() < STATEMENT_BYTES) {
-            let mut values = layout.values(&row).map_err(bad_row)?;
+            let values = layout.values(row).map_err(bad_row)?;
             if wanted.iter().all(|at| values[*at].is_some()) {
                 continue;
             }
@@ -140,7 +140,7 @@ pub(crate) async fn fill(
             let computed: Vec<_> = computed
                 .try_collect()
                 .map_err(|kind| Error::bad_row(&table.name, format!("expected {kind}")))?;
-            let mut values = layout.values(&row).map_err(bad_row)?;
+            let mut values = layout.values(row).map_err(bad_row)?;
             for (at, value) in wanted.iter().zip(&computed) {
                 values[*at] = values[*at].or(value.as_deref());
             }
