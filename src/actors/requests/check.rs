@@ -148,11 +148,8 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
         mut checks, readings, ..
     } = round;
     checks.add(Side::Cluster, me.name(), of_cluster);
-    checks.add(
-        Side::Cluster,
-        me.name(),
-        reference_fault(peer.jobs(), spec).map(Finding::from_fault),
-    );
+    let bad_reference = reference_fault(peer.jobs(), spec).map(Finding::from_fault);
+    checks.add(Side::Cluster, me.name(), bad_reference);
     checks.add(Side::Cluster, me.name(), cluster::check_clock_skew(&readings));
     checks
 }
@@ -254,21 +251,10 @@ pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: T
     let placed = JobRankings::new(spec, &roster_for_logins(me), None, None);
     let eligible = if task == Task::Source { placed.source } else { placed.sink }.eligible;
     let question = &CheckRequest::new(CheckPart::Certificate(task), spec);
-    let mut answers = FuturesOrdered::from_iter(
-        eligible
-            .iter()
-            .take(PEERS_TO_ASK_MAX)
-            .map(|(peer, _)| ask(me, peer, question, REACH_TIMEOUT)),
-    );
+    let asked = eligible.iter().take(PEERS_TO_ASK_MAX);
+    let mut answers: FuturesOrdered<_> = asked.map(|(peer, _)| ask(me, peer, question, REACH_TIMEOUT)).collect();
     while let Some(answered) = answers.next().await {
-        if let Ok(PeerResponse {
-            report: CheckReport {
-                certificate: Some(digits),
-                ..
-            },
-            ..
-        }) = answered
-        {
+        if let Some(digits) = answered.ok().and_then(|answered| answered.report.certificate) {
             return Some(digits);
         }
     }

@@ -63,13 +63,8 @@ impl Elections {
             if let Some(queue) = self.propose(election, step).await {
                 return Ok(queue);
             }
-            sleep(
-                began
-                    .elapsed()
-                    .max(BACKOFF_MIN)
-                    .mul_f64(((self.ports.random)() % 100) as f64 / 100.0),
-            )
-            .await;
+            let jitter = ((self.ports.random)() % 100) as f64 / 100.0;
+            sleep(began.elapsed().max(BACKOFF_MIN).mul_f64(jitter)).await;
         }
         let expected = "votes from a majority of the peers, or from all peers the first time that an election name is used";
         Err(Fault::new(
@@ -114,15 +109,12 @@ impl Elections {
                 next_value(ballot, votes, &members, may_create, step)
             })
             .await?;
-        self.poll(
-            election,
-            Proposal {
-                ballot,
-                value: Some(value.clone()),
-            },
-            |votes| is_accepted(ballot, votes, &value).then_some(()),
-        )
-        .await?;
+        let proposal = Proposal {
+            ballot,
+            value: Some(value.clone()),
+        };
+        self.poll(election, proposal, |votes| is_accepted(ballot, votes, &value).then_some(()))
+            .await?;
         Some(value.into_queue())
     }
 
@@ -156,16 +148,9 @@ impl Elections {
         let response = if self.me.is_self(&voter) {
             self.answer(election, proposal).await
         } else {
-            self.me
-                .request(
-                    &voter,
-                    &Request::Vote {
-                        election,
-                        proposal: Json::new(proposal),
-                    },
-                    VOTE_TIMEOUT,
-                )
-                .await?
+            let proposal = Json::new(proposal);
+            let request = Request::Vote { election, proposal };
+            self.me.request(&voter, &request, VOTE_TIMEOUT).await?
         };
         // Count the vote under the id in the response, not the id that was asked. A live peer may have taken over a dead voter's
         // address, and would otherwise vote twice.

@@ -26,13 +26,8 @@ const TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// connects to.
 pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<JobRecord>, JobSpec), Fault> {
     let mut table = peer.jobs().watch();
-    drop(
-        timeout(
-            TABLE_TIMEOUT,
-            table.wait_for(|table| table.get(job).is_some_and(|record| record.is_alive())),
-        )
-        .await,
-    );
+    let arrival = table.wait_for(|table| table.get(job).is_some_and(|record| record.is_alive()));
+    drop(timeout(TABLE_TIMEOUT, arrival).await);
     let known = peer
         .jobs()
         .view()

@@ -138,19 +138,13 @@ impl<'a> RemoteServer<'a> {
         } else {
             let is_source = self.task == Task::Source;
             let order = Json::new(order.clone());
-            self.peer
-                .me()
-                .request(
-                    node,
-                    &Request::OrderServer {
-                        job,
-                        is_source,
-                        server,
-                        order,
-                    },
-                    REQUEST_TIMEOUT,
-                )
-                .await
+            let request = Request::OrderServer {
+                job,
+                is_source,
+                server,
+                order,
+            };
+            self.peer.me().request(node, &request, REQUEST_TIMEOUT).await
         };
         match response {
             Some(Response::ServerOrdered { answer }) => Ok(answer.into_inner()),

@@ -110,11 +110,8 @@ pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<Fe
 /// The owner is still writing, or the target is unreachable from this peer or returns an error.
 pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Fault> {
     let alive_for = async || {
-        Ok::<_, Fault>(
-            with_timeout(sink, TargetOwnership(sink).inspect(&job))
-                .await?
-                .and_then(|row| row.owner_alive_for()),
-        )
+        let fence = with_timeout(sink, TargetOwnership(sink).inspect(&job)).await?;
+        Ok::<_, Fault>(fence.and_then(|row| row.owner_alive_for()))
     };
     // An owner that was killed a moment ago still counts as alive.
     if let Some(left) = alive_for().await? {

@@ -355,11 +355,8 @@ impl Verifications {
             rows: Json::new(rows.clone()),
         };
         let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
-        let answered = timeout(
-            DIGEST_TIMEOUT,
-            me.endpoint().request(me.address_of(source).ok_or_else(gone)?, &question),
-        )
-        .await;
+        let address = me.address_of(source).ok_or_else(gone)?;
+        let answered = timeout(DIGEST_TIMEOUT, me.endpoint().request(address, &question)).await;
         match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIMEOUT })?? {
             Response::RowsDigested { answer } => Ok(answer.into_inner()),
             Response::Examined { report } => Err(report
@@ -395,14 +392,8 @@ fn is_finished(record: &JobRecord) -> bool {
 fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
     let view = peer.view();
     let best = || {
-        Some(
-            JobRankings::new(&record.job_spec()?, &view.roster, None, None)
-                .sink
-                .eligible
-                .first()?
-                .0
-                .clone(),
-        )
+        let placed = JobRankings::new(&record.job_spec()?, &view.roster, None, None);
+        placed.sink.eligible.first().map(|(id, _)| id.clone())
     };
     Some(record.claim.as_ref()?.owner.clone())
         .filter(|owner| view.is_live(owner))
@@ -499,14 +490,10 @@ pub(super) async fn begin(
         let is_copied = copy
             .iter()
             .all(|row| row.table != table.name || row.is_done && !row.lacks_indexes);
+        let is_shared = shared.contains(&table.target_name().to_string().to_lowercase());
         TableResult {
             target: table.on_target().name.to_string(),
-            left_out: exclusion_reason(
-                table,
-                is_copied,
-                shared.contains(&table.target_name().to_string().to_lowercase()),
-            )
-            .map(str::to_owned),
+            left_out: exclusion_reason(table, is_copied, is_shared).map(str::to_owned),
             source: name,
             failure: None,
             ..known.cloned().unwrap_or_default()
