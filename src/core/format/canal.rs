@@ -108,8 +108,7 @@ impl Envelope for CanalEnvelope {
                 out.extend(tables.iter().map(|table| ddl_record(table, event.kind, event.sql, source)));
             }
             ControlEvent::Truncate(table) if self.spec.schema_changes => {
-                let name = table.name();
-                let sql = format!("TRUNCATE TABLE {}.{}", quoted(&name.schema), quoted(&name.table));
+                let sql = format!("TRUNCATE TABLE {}", table.name().quoted());
                 out.push(ddl_record(table, DdlKind::Truncate, &sql, source));
             }
             _ => {}

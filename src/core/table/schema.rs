@@ -431,6 +431,11 @@ impl fmt::Display for ColumnKind {
 }
 
 impl ColumnKind {
+    pub(crate) const BIGINT_UNSIGNED: Self = Self::Int {
+        bytes: 8,
+        unsigned: true,
+    };
+
     pub fn storage(&self) -> Storage {
         match self {
             Self::Int { bytes, .. } => Storage::Fixed(*bytes),
@@ -488,10 +493,6 @@ impl ColumnKind {
     };
     pub(crate) const TINYINT_UNSIGNED: Self = Self::Int {
         bytes: 1,
-        unsigned: true,
-    };
-    pub(crate) const BIGINT_UNSIGNED: Self = Self::Int {
-        bytes: 8,
         unsigned: true,
     };
 }

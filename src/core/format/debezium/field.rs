@@ -103,10 +103,7 @@ impl<'a> DebeziumField<'a> {
     /// it. Returns `None` if the values are exact.
     pub(crate) fn warning(self) -> Option<(String, &'static str)> {
         match self.column.kind() {
-            ColumnKind::Int {
-                bytes: 8,
-                unsigned: true,
-            } if !self.is_precise_bigint() => Some((
+            kind if *kind == ColumnKind::BIGINT_UNSIGNED && !self.is_precise_bigint() => Some((
                 "is BIGINT UNSIGNED: values of 2^63 and above are written as negative numbers".into(),
                 "unsigned = \"precise\"",
             )),
@@ -211,14 +208,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     fn is_precise_bigint(self) -> bool {
-        self.spec.unsigned == UnsignedMode::Precise
-            && matches!(
-                self.column.kind(),
-                ColumnKind::Int {
-                    bytes: 8,
-                    unsigned: true
-                }
-            )
+        self.spec.unsigned == UnsignedMode::Precise && *self.column.kind() == ColumnKind::BIGINT_UNSIGNED
     }
 
     fn has_scale(self) -> bool {

@@ -212,7 +212,7 @@ impl<'a> Statement<'a> {
 
     fn drop_table(name: &'a TableName, if_exists: bool) -> Self {
         let condition = if if_exists { "IF EXISTS " } else { "" };
-        let sql = format!("DROP TABLE {condition}{}.{}", quoted(&name.schema), quoted(&name.table));
+        let sql = format!("DROP TABLE {condition}{}", name.quoted());
         Self::for_table(&sql, "DROP", name, None)
     }
 }
