@@ -52,11 +52,8 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
     let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
-    findings.extend(
-        super::log_coverage::check(&mut session, spec)
-            .await
-            .map_err(classify_problem)?,
-    );
+    let coverage = super::log_coverage::check(&mut session, spec).await;
+    findings.extend(coverage.map_err(classify_problem)?);
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session
         .first::<(String, String)>(sql)
@@ -80,11 +77,8 @@ async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet
 /// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
 async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), StandbyProblem> {
-    let errant = standby.subtract(
-        &positions::executed(primary, PositionForm::Gtids)
-            .await
-            .map_err(classify_problem)?,
-    );
+    let executed = positions::executed(primary, PositionForm::Gtids).await;
+    let errant = standby.subtract(&executed.map_err(classify_problem)?);
     if errant.is_empty() {
         return Ok(());
     }
