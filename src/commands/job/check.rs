@@ -237,7 +237,7 @@ fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, wid
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::check::finding::{Check, Finding};
+    use crate::core::check::finding::Check;
     use crate::core::check::report::Side;
 
     #[test]

@@ -14,7 +14,6 @@ use crate::core::format::record::{Record, RecordSource};
 use crate::core::format::spec::{CanalSpec, EnumMode};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::row::value::ValueError;
-use crate::core::sql::name::quoted;
 use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{ColumnKind, TableName};
 
