@@ -419,7 +419,7 @@ impl Command {
 }
 
 commands! {
-    Check(job::check::Check),
+    Check(job::check::CheckJob),
     Grants(job::grants::PrintGrants),
     Plan(job::plan::Plan),
     Submit(job::submit::Submit),

@@ -51,7 +51,7 @@ const DEEP_MARGIN: usize = 26;
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
 #[serde(deny_unknown_fields)]
-pub struct Check {
+pub struct CheckJob {
     #[command(flatten)]
     pub file: JobText,
     /// Also list the checks that passed
@@ -60,7 +60,7 @@ pub struct Check {
     pub all: bool,
 }
 
-impl PeerCommand for Check {
+impl PeerCommand for CheckJob {
     type Answer = CheckView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/check").text_body("file").query()];
