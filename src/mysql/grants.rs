@@ -264,7 +264,9 @@ fn parse(line: &str) -> Option<Line> {
         depth += i32::from(c == '(') - i32::from(c == ')');
         c == ',' && depth == 0
     });
-    let grant_option = grantee.contains(" WITH GRANT OPTION").then_some("GRANT OPTION");
+    // The account's name and its password hash are quoted, and can contain any text.
+    let options = grantee.rsplit(['\'', '`', '"']).next()?;
+    let grant_option = options.contains(" WITH GRANT OPTION").then_some("GRANT OPTION");
     Some(Line {
         is_revoked,
         privileges: privileges

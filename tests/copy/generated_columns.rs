@@ -46,13 +46,22 @@ fn unportable_column_is_filled_from_the_source_unless_the_target_generates_it() 
         report.contains("generated on the source, and ordinary on the target"),
         "{report}"
     );
+    cluster.on_source(&["ALTER TABLE {}.computed ADD r DOUBLE DEFAULT (RAND())"]);
+    let status = cluster.await_state("failed").to_string();
+    assert!(status.contains("own expression for column `v`"), "{status}");
+    cluster.job_command("restart");
+    let rows = "SELECT GROUP_CONCAT(id, '=', v ORDER BY id) FROM {}.computed";
+    until("the new copy has an ordinary column", Duration::from_secs(30), || {
+        (cluster.text(&servers().target, generated).is_empty() && cluster.text(&servers().target, rows) == "1=1,2=0")
+            .then_some(())
+    });
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn unportable_column_that_the_source_does_not_log_is_refused() {
     use_pair("mariadb-11", "8.4");
-    let cluster = TestCluster::builder("unlogged").one_peer().build();
+    let mut cluster = TestCluster::builder("unlogged").one_peer().build();
     let create =
         |value: &str| format!("CREATE TABLE {{}}.t (id INT PRIMARY KEY, j TEXT, v DOUBLE AS ({value}) STORED) CHARSET utf8mb4");
     cluster.on_source(&[
@@ -61,6 +70,10 @@ fn unportable_column_that_the_source_does_not_log_is_refused() {
     ]);
     let refusal = cluster.refusal(&["check", &cluster.file_of(&["t"])]);
     assert!(refusal.contains("does not log its value in an UPDATE"), "{refusal}");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"v\"] }\n");
+    let refusal = cluster.refusal(&["check", &cluster.file_of(&[])]);
+    assert!(refusal.contains("does not log its value in an UPDATE"), "{refusal}");
+    cluster.job.extra.clear();
     cluster.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("IF(j = '[true]', '1', '0')")]);
     cluster.submit_tables(&["t"]);
     cluster.await_rows(servers().target, "11");

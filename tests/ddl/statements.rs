@@ -255,6 +255,23 @@ fn p1_rejected_ddl_is_skipped_once_applied_manually() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p1_column_that_the_target_already_has_gets_the_source_values() {
+    let cluster = TestCluster::streaming("anticipated", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'x')"]);
+    await_same(&cluster, &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t RENAME COLUMN v TO w"]);
+    cluster.on_source(&["ALTER TABLE {}.t RENAME COLUMN v TO w", "INSERT INTO {}.t VALUES (2, 'y')"]);
+    await_same(&cluster, &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t ADD c INT", "UPDATE {}.t SET c = 7"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD c INT"]);
+    let failed = cluster.await_state("failed").to_string();
+    assert!(failed.contains("would discard the values of column `c`"), "{failed}");
+    cluster.job_command("restart");
+    await_same(&cluster, &["t"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p1_rejected_ddl_is_retried_once_the_cause_is_removed() {
     let cluster = TestCluster::streaming("cleared", &["t", "u"]);
     cluster.on_target(&[

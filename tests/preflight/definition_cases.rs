@@ -204,7 +204,7 @@ fn others(fixture: &CheckFixture) -> Vec<Case> {
                 swapped(spec);
                 spec.tables[0].table = "c".into();
             })
-            .fails("near 'vector(3)"),
+            .fails("has no equivalent of"),
         vector("the same without that column")
             .spec(move |spec| {
                 swapped(spec);

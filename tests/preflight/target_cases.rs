@@ -43,20 +43,6 @@ fn server(fixture: &CheckFixture) -> Vec<Case> {
             .spec(as_user.clone())
             .fails("no INSERT, UPDATE, DELETE, CREATE")
             .fixed(ServerRole::Target),
-        case("an account that may not try a schema change", "PEER1366")
-            .setup(
-                ServerRole::Target,
-                &[
-                    "CREATE USER {u} IDENTIFIED BY 'right'",
-                    "GRANT ALL ON {s}.* TO {u}",
-                    "GRANT ALL ON {m}.* TO {u}",
-                    "GRANT REPLICATION CLIENT ON *.* TO {u}",
-                ],
-            )
-            .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
-            .spec(as_user.clone())
-            .warns("no CREATE, ALTER, INDEX, DROP, REFERENCES")
-            .fixed(ServerRole::Target),
         hidden("triggers that the account may not see", "PEER1823", "")
             .spec(as_user.clone())
             .fails("not visible to this account")

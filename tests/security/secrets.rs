@@ -313,8 +313,8 @@ fn source_text_cannot_inject_a_second_statement() {
         "the source made a database on the target: {talk}"
     );
     assert!(
-        talk.contains("1064"),
-        "the target did not refuse the second statement: {talk}"
+        talk.contains("a definition with an unexpected \";\""),
+        "the second statement was not refused: {talk}"
     );
 }
 
@@ -327,7 +327,7 @@ fn source_cannot_run_queries_on_the_target() {
         .one_peer()
         .build();
     let talk = submit_with_false_options(&cluster, " SELECT 1 AS id, user FROM mysql.user LIMIT 1");
-    assert!(talk.contains("PEER1325"), "{talk}");
+    assert!(talk.contains("a definition with an unexpected \"SELECT\""), "{talk}");
 }
 
 /// Submits a job whose source prints `evil` after the options of its table, and returns what the command says.

@@ -486,6 +486,7 @@ mod tests {
             "ALTER TABLE t DISCARD TABLESPACE",
             "ALTER TABLE t IMPORT PARTITION p TABLESPACE",
             "ALTER TABLE t /*!90100 ADD c INT */",
+            "RENAME TABLE a TO b /* 99999 /* c */ , t TO gone -- */",
             "CREATE VIEW t AS SELECT 1",
             "DROP TABLE t u",
             "TRUNCATE t u",

@@ -577,6 +577,16 @@ impl<'a> AlterClauses<'a> {
                 .filter(is_kept)
                 .try_for_each(|column| column.convert(collation, session))?;
         }
+        // MySQL 5.7 keeps the text of an expression, which may then refer to another column.
+        let mut operands = table
+            .columns
+            .iter()
+            .filter_map(|column| column.generated.as_ref())
+            .flat_map(|own| own.expression.columns());
+        if !session.server.is_after_mysql_5_7() && operands.any(|name| !is_same_name(self.intent.new_column_name(name), name)) {
+            return unsupported("a new name for an operand of a generated column");
+        }
+        drop(operands);
         table.rename_columns(&|name| Some(self.intent.new_column_name(name).to_owned()), true);
         table.rename_parent_columns(self.context.table, &self.intent);
         for Redefinition {

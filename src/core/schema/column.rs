@@ -254,6 +254,14 @@ impl ColumnDefault {
         if is_name && !cursor.is_at("true|false") && !cursor.peek(1).starts_with(['\'', '"']) {
             return Expression::parse_operand(cursor).map(Self::Expression);
         }
+        // These literals have a type of their own, from which the server converts them.
+        let is_converted = match data_type {
+            DataType::Int { .. } | DataType::Decimal { .. } => is_mariadb && cursor.is_at("x") || cursor.is_at("_binary"),
+            _ => data_type.has_charset() && cursor.is_at("date|time|timestamp"),
+        };
+        if is_converted {
+            return Err(cursor.unexpected());
+        }
         let literal = Literal::parse(cursor)?;
         // Outside strict mode, MySQL ignores a literal default of a TEXT or BLOB.
         let is_ignored = data_type.is_blob() && !is_mariadb && !cursor.is_printed;
@@ -521,7 +529,7 @@ impl ColumnDefinition {
             generated,
             (!self.is_nullable).then(|| "NOT NULL".into()),
             (self.is_nullable && states_null).then(|| "NULL".into()),
-            self.srid.map(|srid| format!("SRID {srid}")),
+            self.srid.map(|srid| format!("/*!80003 SRID {srid} */")),
             self.default_sql()
                 .filter(|_| !hides_default)
                 .map(|default| format!("DEFAULT {default}")),
@@ -534,7 +542,14 @@ impl ColumnDefinition {
                 }
                 .into()
             }),
-            self.is_invisible.then(|| "INVISIBLE".into()),
+            self.is_invisible.then(|| {
+                if family == Family::MySql {
+                    "/*!80023 INVISIBLE */"
+                } else {
+                    "INVISIBLE"
+                }
+                .into()
+            }),
         ];
         let check = self.check.as_ref().map(|check| format!(" CHECK ({check})"));
         let words: Vec<String> = words.into_iter().flatten().collect();

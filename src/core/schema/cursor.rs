@@ -71,6 +71,12 @@ impl<'a> Cursor<'a> {
         self.tokens[self.at..].iter().any(|(token, _)| token.is_word(keyword))
     }
 
+    /// Whether a word that is ahead names the character set `utf8` or one of its collations.
+    pub(crate) fn mentions_utf8(&self) -> bool {
+        let mut words = self.rest().split(|c: char| !c.is_ascii_alphanumeric());
+        words.any(|word| word.eq_ignore_ascii_case("utf8"))
+    }
+
     pub(crate) fn eat(&mut self, pattern: &str) -> bool {
         let is_found = self.is_at(pattern);
         if is_found {

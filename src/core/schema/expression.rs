@@ -288,7 +288,16 @@ fn parse_operator(symbol: &'static str, cursor: &mut Cursor<'_>, terms: &mut Vec
     let is_simple = |term: Option<&Term>| term.is_some_and(|term| !term.is_operator() && !is_among(term.keyword(), "end"));
     let call = Term::call(function, [left, vec![Term::Symbol(",")], right].concat());
     let Term::Group(arguments) = &call[1] else { unreachable!() };
-    if !is_simple(arguments.first()) || !is_simple(arguments.last()) || depth + height(arguments) > DEPTH_MAX {
+    // A unary operator, COLLATE and `->` bind more tightly than `||`.
+    let is_prefixed = terms
+        .last()
+        .is_some_and(|term| is_among(term.keyword(), "- ~ ! binary collate"));
+    let is_partial = if symbol == "||" {
+        is_prefixed || cursor.is_at("collate")
+    } else {
+        is_call
+    };
+    if is_partial || !is_simple(arguments.first()) || !is_simple(arguments.last()) || depth + height(arguments) > DEPTH_MAX {
         return unsupported(format!("an operand of {symbol}"));
     }
     terms.extend(if symbol == "->>" {

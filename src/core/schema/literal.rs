@@ -75,6 +75,8 @@ impl Literal {
                 Self::parse_plain(cursor)?.ok_or_else(|| cursor.unexpected())?,
             )));
         }
+        // In MariaDB, x'31' is always a string, whereas 0x31 can also be a number.
+        let is_binary = word == "x" && is_prefix && cursor.session.server.is_mariadb();
         let literal = Self::parse_plain(cursor)?;
         if let Some(Self::Text(text)) = &literal
             && !text.is_ascii()
@@ -82,7 +84,7 @@ impl Literal {
         {
             return unsupported("a string that may change in the connection's character set");
         }
-        Ok(literal.map(|literal| (None, literal)))
+        Ok(literal.map(|literal| (SqlCollation::named("binary").ok().filter(|_| is_binary), literal)))
     }
 
     fn parse_plain(cursor: &mut Cursor<'_>) -> Result<Option<Self>> {
@@ -179,6 +181,10 @@ impl Literal {
             (Self::Bytes(bytes), _) if is_numeric => integer(bytes)?.to_string(),
             (Self::Bytes(_), _) => return None,
         };
+        // Servers round a floating-point value in binary, and half to even.
+        let is_approximate = text.contains(['e', 'E']) || matches!(data_type, DataType::Float { .. });
+        let rounded =
+            |text: &str, scale| rounded(text, scale).filter(|own| !is_approximate || own.parse::<f64>() == text.parse());
         let (text, width) = match *data_type {
             DataType::Int { width, .. } => (rounded(&text, 0)?, width.unwrap_or(0)),
             DataType::Decimal { precision, scale, .. } => {
@@ -393,6 +399,10 @@ fn datetime_fields(text: &str) -> Option<[i32; 6]> {
         .filter(|part| !part.is_empty())
         .collect();
     if let [packed] = parts[..] {
+        // A number of another length has lost its leading zeros.
+        if !matches!(packed.len(), 6 | 8 | 12 | 14) && packed.contains(|digit| digit != '0') {
+            return None;
+        }
         let year_digits = if matches!(packed.len(), 8 | 14) {
             4
         } else {

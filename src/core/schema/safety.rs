@@ -16,23 +16,20 @@ use super::session::{DdlSession, sql_mode};
 use super::table::TableDefinition;
 use crate::core::sql::name::has_name;
 
-/// Operators and functions that give the same result on MySQL and MariaDB, for integers and decimals.
-const ARITHMETIC: &str = ", + - * % div mod and or xor not ! is null true false case when then else end if ifnull coalesce abs sign floor \
-     ceil ceiling";
-
-/// Like `ARITHMETIC`, for integers alone.
+/// Operators and functions that give the same result on all servers.
+const LOGICAL: &str = ", and or xor not ! is null true false case when then else end if ifnull coalesce";
+/// Like `LOGICAL`, for integers and decimals. Servers differ in how they convert a string to a number.
+const ARITHMETIC: &str = "+ - * % div mod abs sign floor ceil ceiling greatest least";
+/// Like `LOGICAL`, for integers alone.
 const BITWISE: &str = "& | ^ << >>";
-
-/// Like `ARITHMETIC`, for integers, strings and dates. The families print the same decimal with different scales.
+/// Like `LOGICAL`, for integers, strings and dates. The families print the same decimal with different scales.
 const TEXTUAL: &str = "concat concat_ws left right substr substring length octet_length char_length character_length reverse hex md5 sha \
-     sha1 sha2 crc32 year month day dayofmonth to_days date cast as char charset signed utf8mb4 utf8mb3 utf8 latin1 ascii";
-
-/// Like `ARITHMETIC`, as long as both servers use the same collation for the operands.
-const COLLATED: &str = "= <=> <> != < > <= >= in between like nullif greatest least lower lcase upper ucase";
-
+    sha1 sha2 crc32 year month day dayofmonth to_days date cast as char charset signed utf8mb4 utf8mb3 utf8 latin1 ascii";
+/// Like `LOGICAL`, as long as both servers use the same collation for the operands.
+const COLLATED: &str = "= <=> <> != < > <= >= in between like nullif lower lcase upper ucase";
 /// Further words whose results depend only on their arguments and on the session settings that the binary log records.
-const DETERMINISTIC: &str = "/ ~ unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
-     json json_array json_object json_extract json_unquote point interval second minute hour week now current_timestamp curdate \
+const DETERMINISTIC: &str = "~ unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
+     json json_array json_object json_extract json_unquote point interval second minute hour now current_timestamp curdate \
      current_date curtime current_time date_add date_sub time datetime";
 
 /// How the source and the target carry out a change.
@@ -64,6 +61,14 @@ pub fn row_risk(change: TableChange<'_>, circumstances: Circumstances<'_>) -> Op
             column.name
         ));
     }
+    let engine = change
+        .after
+        .engine
+        .as_deref()
+        .filter(|_| change.after.engine != change.before.engine);
+    if let Some(engine) = engine.filter(|engine| !matches!(*engine, "MyISAM" | "Aria") && !change.after.is_innodb()) {
+        return Some(format!("the engine {engine} may not keep every value"));
+    }
     if change.intent.removes_rows() && !judge.partitions_alike() {
         return Some("the target may assign other rows to the removed partitions".into());
     }
@@ -74,8 +79,8 @@ pub fn row_risk(change: TableChange<'_>, circumstances: Circumstances<'_>) -> Op
 /// Returns the generated columns that `target` is not known to compute as the source does. Their values must come from the source.
 pub fn unportable_columns(table: &TableDefinition, target: ServerVersion) -> Vec<String> {
     let is_unportable = |column: &&ColumnDefinition| {
-        let generated = column.generated.as_ref().filter(|_| table.family != target.family);
-        generated.is_some_and(|generated| !is_portable(&generated.expression, Some(column), table, target))
+        let generated = column.generated.as_ref();
+        generated.is_some_and(|generated| may_differ(&generated.expression, Some(column), table, target))
     };
     table
         .columns
@@ -85,9 +90,36 @@ pub fn unportable_columns(table: &TableDefinition, target: ServerVersion) -> Vec
         .collect()
 }
 
+/// Returns the generated columns that `target` computes, although it is not known to give the values of `source`. They stay
+/// generated, so that a table keeps its behavior when it moves to another release series of the same family.
+pub fn doubtful_columns(table: &TableDefinition, source: ServerVersion, target: ServerVersion) -> Vec<&ColumnDefinition> {
+    let is_doubtful = |column: &&ColumnDefinition| {
+        let generated = column.generated.as_ref().filter(|_| !source.is_like(target));
+        generated.is_some_and(|generated| !is_portable(&generated.expression, Some(column), table, target))
+    };
+    table.columns.iter().filter(is_doubtful).collect()
+}
+
 /// Whether `target` may reject a row that passed this check on the source.
 pub fn is_doubtful_check(check: &Expression, table: &TableDefinition, target: ServerVersion) -> bool {
-    table.is_zoned(check) || table.family != target.family && !is_portable(check, None, table, target)
+    table.is_zoned(check) || may_differ(check, None, table, target)
+}
+
+/// Whether `target` may give an expression of the table another value. Within a family, only a translated collation causes that.
+fn may_differ(
+    expression: &Expression,
+    result: Option<&ColumnDefinition>,
+    table: &TableDefinition,
+    target: ServerVersion,
+) -> bool {
+    let is_native = table.family == target.family && keeps_collations(expression, table, target);
+    !is_native && !is_portable(expression, result, table, target)
+}
+
+/// Whether `target` has the collations of the expression's columns.
+fn keeps_collations(expression: &Expression, table: &TableDefinition, target: ServerVersion) -> bool {
+    let mut collations = expression.columns().filter_map(|name| table.column(name)?.collation.as_ref());
+    collations.all(|own| own.nearest_on(target) == *own)
 }
 
 /// Whether every server gives the expression the same value. `result` is the column that stores it.
@@ -108,17 +140,19 @@ fn is_portable(
     kinds.extend(expression.terms().filter_map(|term| match term {
         Term::Value(_, Literal::Number(number)) if number.contains('e') => Some(ValueKind::Other),
         Term::Value(_, Literal::Number(number)) if number.contains('.') => Some(ValueKind::Decimal),
-        Term::Value(_, Literal::Text(_)) => Some(ValueKind::Text),
-        Term::Value(_, Literal::Bytes(_)) => Some(ValueKind::Other),
+        Term::Value(_, Literal::Text(text)) if text.is_ascii() => Some(ValueKind::Text),
+        Term::Value(_, Literal::Text(_) | Literal::Bytes(_)) => Some(ValueKind::Other),
         _ => None,
     }));
     kinds.remove(&ValueKind::Integer);
-    let keeps_collation = |column: &&ColumnDefinition| column.collation.as_ref().is_none_or(|own| own.nearest_on(target) == *own);
+    let uses_only = |lists: &[&str]| expression.uses_only(&[&[LOGICAL], lists].concat());
     match kinds.into_iter().collect::<Vec<_>>()[..] {
-        [] => expression.uses_only(&[ARITHMETIC, COLLATED, TEXTUAL]) || expression.uses_only(&[ARITHMETIC, COLLATED, BITWISE]),
-        [ValueKind::Decimal] => expression.uses_only(&[ARITHMETIC, COLLATED]),
-        [ValueKind::Text] if operands.iter().all(keeps_collation) => expression.uses_only(&[ARITHMETIC, COLLATED, TEXTUAL]),
-        [ValueKind::Text] => expression.uses_only(&[ARITHMETIC, TEXTUAL]),
+        [] => uses_only(&[ARITHMETIC, COLLATED, BITWISE]) || uses_only(&[TEXTUAL]),
+        [ValueKind::Decimal] => uses_only(&[ARITHMETIC, COLLATED]),
+        [ValueKind::Text] if !keeps_collations(expression, table, target) => uses_only(&[TEXTUAL]),
+        // A string that is made from a number or a date has the collation of the connection.
+        [ValueKind::Text] if operands.iter().all(|column| column.collation.is_some()) => uses_only(&[COLLATED, TEXTUAL]),
+        [ValueKind::Text] => uses_only(&[COLLATED]) || uses_only(&[TEXTUAL]),
         _ => false,
     }
 }
@@ -166,7 +200,9 @@ impl Judge<'_> {
     fn numbers_alike(&self) -> bool {
         let before = self.change.before;
         let has_order = before.is_innodb() && before.row_key().is_some() && !self.change.intent.reorders_rows;
-        self.is_replayed() && self.on.has_all_rows && has_order
+        // The numbers continue from an existing counter, which differs between the servers.
+        let has_counter = before.columns.iter().any(|column| column.is_auto_increment);
+        self.is_replayed() && self.on.has_all_rows && has_order && !has_counter
     }
 
     fn has_known_values(&self, column: &ColumnDefinition) -> bool {
@@ -177,7 +213,7 @@ impl Judge<'_> {
         let Some(generated) = &column.generated else {
             return old.map_or_else(|| self.fills_alike(column), |old| self.converts_alike(old, column));
         };
-        let is_zoned = self.change.after.is_zoned(&generated.expression);
+        let is_zoned = self.change.after.zoned_columns().any(|zoned| zoned.name == column.name);
         if has_name(self.on.plain_columns, &column.name) {
             return self.keeps_expression(column) && (!is_zoned || !self.change.intent.rebuilds && !self.on.is_by_tool);
         }
@@ -239,7 +275,7 @@ impl Judge<'_> {
             ColumnDefault::Clock => !self.on.is_by_tool,
             ColumnDefault::Expression(expression) => {
                 let is_zoned = after.is_zoned(&expression) || column.data_type.is_timestamp();
-                let is_repeatable = expression.uses_only(&[ARITHMETIC, BITWISE, TEXTUAL, COLLATED, DETERMINISTIC])
+                let is_repeatable = expression.uses_only(&[LOGICAL, ARITHMETIC, BITWISE, TEXTUAL, COLLATED, DETERMINISTIC])
                     && (!is_zoned || self.has_same_zone());
                 is_portable(&expression, Some(column), after, self.on.target) || self.is_replayed() && is_repeatable
             }
@@ -252,12 +288,19 @@ impl Judge<'_> {
         let numbers_rows = new.is_auto_increment && !old.is_auto_increment && !keeps_zeros;
         // A server replaces NULL with the current time in a TIMESTAMP, even in strict mode.
         let replaces_nulls = old.is_nullable && !new.is_nullable && (!self.is_strict() || new.data_type.is_timestamp());
-        let converts_zone = old.data_type.is_timestamp() != new.data_type.is_timestamp();
-        let is_lossless = holds(old, new) || self.is_strict() && fails_on_loss(old, new);
+        let is_converted = old.data_type != new.data_type;
+        let converts_zone = is_converted && (old.data_type.is_timestamp() || new.data_type.is_timestamp());
+        // A conversion replaces a date that the session's mode does not allow, and may pad a CHAR.
+        let depends_on_mode = match old.data_type {
+            DataType::Date | DataType::DateTime(_) | DataType::Timestamp(_) => !self.is_strict(),
+            DataType::Char(_) => self.on.session.has_mode(sql_mode::PAD_CHAR_TO_FULL_LENGTH),
+            _ => false,
+        };
+        let is_lossless = holds(old, new) && !(is_converted && depends_on_mode) || self.is_strict() && fails_on_loss(old, new);
         if numbers_rows && !self.numbers_alike() || old.generated.is_some() && self.on.is_by_tool {
             return false;
         }
-        is_lossless && !replaces_nulls || self.is_replayed() && (!converts_zone || self.has_same_zone())
+        (is_lossless && !replaces_nulls || self.is_replayed()) && (!converts_zone || self.has_same_zone())
     }
 
     fn partitions_alike(&self) -> bool {
@@ -267,16 +310,10 @@ impl Judge<'_> {
                 .into_iter()
                 .chain(&partitioning.submethod)
                 .any(|method| method.kind.ends_with("KEY"));
-            let keeps_collation = |name| {
-                before
-                    .column(name)
-                    .and_then(|column| column.collation.as_ref())
-                    .is_none_or(|own| own.nearest_on(self.on.target) == *own)
-            };
             !is_hashed_by_key
                 && partitioning
                     .expressions()
-                    .all(|expression| expression.columns().all(keeps_collation))
+                    .all(|expression| keeps_collations(expression, before, self.on.target))
         };
         self.is_replayed() || before.partitioning.as_ref().is_some_and(is_alike)
     }
@@ -320,14 +357,15 @@ impl Judge<'_> {
                 .chain(table.columns.iter().filter_map(|column| column.check.clone()))
                 .collect()
         };
-        let old_checks = checks(&old);
-        let is_checked = |check: &&Expression| {
+        // MariaDB can store a row without checking it, and ALTER IGNORE then discards the row.
+        let old_checks = if intent.ignores_errors { Vec::new() } else { checks(&old) };
+        let is_checked = |check: &Expression| {
             check.columns().all(compares_alike) && old_checks.iter().any(|old| expression_likeness(old, check) == Likeness::Same)
         };
         if let Some(index) = after.indexes.iter().find(|index| !is_implied(index)) {
             Some(format!("the unique key `{}`", index.name))
-        } else if let Some(check) = checks(after).iter().find(|check| !is_checked(check)) {
-            Some(format!("CHECK ({check})"))
+        } else if checks(after).iter().any(|check| !is_checked(check)) {
+            Some("a check".into())
         } else if let Some(key) = after
             .foreign_keys
             .iter()
@@ -426,7 +464,7 @@ fn fails_on_loss(old: &ColumnDefinition, new: &ColumnDefinition) -> bool {
     use DataType::{Decimal, Int, Text, VarChar};
     has_all_characters(old, new)
         && match (&old.data_type, &new.data_type) {
-            (Int { .. }, Int { .. } | Decimal { .. }) | (VarChar(_) | Text(_), VarChar(_) | Text(_)) => true,
+            (Int { .. }, Int { .. } | Decimal { .. }) | (VarChar(_) | Text(_), VarChar(_)) => true,
             (Decimal { scale, .. }, Decimal { scale: finer, .. }) => finer >= scale,
             _ => false,
         }

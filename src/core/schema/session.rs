@@ -20,6 +20,7 @@ pub(crate) mod sql_mode {
     pub(crate) const STRICT_ALL_TABLES: u64 = 1 << 22;
     pub(crate) const ALLOW_INVALID_DATES: u64 = 1 << 25;
     pub(crate) const HIGH_NOT_PRECEDENCE: u64 = 1 << 29;
+    pub(crate) const PAD_CHAR_TO_FULL_LENGTH: u64 = 1 << 31;
     /// MySQL only.
     pub(crate) const TIME_TRUNCATE_FRACTIONAL: u64 = 1 << 32;
     /// MariaDB only.

@@ -234,7 +234,12 @@ impl TableDefinition {
 
     /// Returns the generated columns whose values depend on the session's time zone.
     pub fn zoned_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
-        let is_zoned = |column: &&ColumnDefinition| column.generated.as_ref().is_some_and(|own| self.is_zoned(&own.expression));
+        let is_zoned = |column: &&ColumnDefinition| {
+            column
+                .generated
+                .as_ref()
+                .is_some_and(|own| column.data_type.is_timestamp() || self.is_zoned(&own.expression))
+        };
         self.columns.iter().filter(is_zoned)
     }
 
@@ -394,7 +399,17 @@ impl TableDefinition {
 
     /// Returns the definition in the layout of `SHOW CREATE TABLE`.
     pub fn show(&self, name: &TableName) -> String {
-        format!("CREATE TABLE {} {}", quoted(&name.table), self.body_sql(&name.schema, |_| ""))
+        let mut shown = self.clone();
+        for column in &mut shown.columns {
+            if self.family == Family::MySql && column.data_type == DataType::Geometry("geometrycollection") {
+                column.data_type = DataType::Geometry("geomcollection");
+            }
+        }
+        format!(
+            "CREATE TABLE {} {}",
+            quoted(&name.table),
+            shown.body_sql(&name.schema, |_| "")
+        )
     }
 
     fn body_sql(&self, schema: &str, index_suffix: impl Fn(&Index) -> &'static str) -> String {

@@ -238,7 +238,7 @@ fn skip_line(rest: &str) -> &str {
 fn versioned(rest: &str) -> Option<(&str, &str)> {
     let content = rest.strip_prefix("/*!")?;
     let digits = content.find(|c: char| !c.is_ascii_digit()).unwrap_or(content.len());
-    Some(content.split_at(digits))
+    Some(content.split_at(if digits < 5 { 0 } else { digits }))
 }
 
 /// Returns the text up to the closing quote, with doubled quotes unescaped, and the remaining input.

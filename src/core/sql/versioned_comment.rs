@@ -21,9 +21,18 @@ pub(crate) fn number(version: &str) -> Option<u32> {
     Some(major * 10_000 + minor * 100 + patch)
 }
 
-/// Whether the text has a versioned comment that some supported servers execute and others skip.
+/// Whether the text has a versioned comment that some supported servers execute and others skip, or one whose end is unknown.
 pub(crate) fn depends_on_version(text: &str, escapes: Escapes) -> bool {
-    text.contains("/*!") && executed_by(text, escapes, VERSION_ALWAYS) != text
+    // A skipped comment can contain another comment, and an ordinary one cannot. MySQL 5.7 logs both in the same form.
+    let may_nest = |(at, _): (usize, &str)| {
+        let content = text[at + 2..].trim_start_matches('M');
+        let is_disabled = content.strip_prefix(' ').is_some_and(|rest| digits(rest, 0).0 > 0);
+        is_disabled
+            && content
+                .find("/*")
+                .is_some_and(|inner| content.find("*/").is_none_or(|end| inner < end))
+    };
+    text.match_indices("/*").any(may_nest) || text.contains("/*!") && executed_by(text, escapes, VERSION_ALWAYS) != text
 }
 
 /// Returns the text that a server of `version` would execute, padded with spaces to its original length. Comments that this

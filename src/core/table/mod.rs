@@ -2,6 +2,7 @@
 
 pub(crate) mod compatibility;
 pub(crate) mod mapping;
+pub(crate) mod recomputation;
 pub(crate) mod reshape;
 pub mod schema;
 pub(crate) mod shards;

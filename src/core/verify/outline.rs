@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::schema::TableDefinition;
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, matching_check};
-use crate::core::schema::safety::is_doubtful_check;
+use crate::core::schema::safety::{doubtful_columns, is_doubtful_check};
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
 use crate::core::table::mapping;
@@ -75,6 +75,12 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         };
         list.push(difference.text);
     }
+    let computed = doubtful_columns(&mapped, source.server, target.server)
+        .into_iter()
+        .filter(|column| !column.is_stored());
+    found
+        .notes
+        .extend(computed.map(|column| format!("not compared: the values of the virtual column `{}`", column.name)));
     let plain = table.plain_columns().into_iter();
     found
         .notes

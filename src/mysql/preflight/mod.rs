@@ -14,12 +14,12 @@ mod source_replicas;
 mod source_server;
 mod source_sizes;
 pub(super) mod source_tables;
-mod source_values;
+pub(crate) mod source_values;
 mod standbys;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::data_type::DataType;
 use crate::core::table::schema::TableName;
@@ -76,7 +76,8 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
         binlog_details(&mut session, spec, &tables.chosen, findings).await?;
     }
     source_details(&mut session, spec, &tables, &grants, findings).await?;
-    findings.extend(source_values::check(&mut session, &tables.generated).await?);
+    let is_streamed = spec.source.start != StartPoint::SnapshotOnly;
+    findings.extend(source_values::check(&mut session, &tables.generated, is_streamed).await?);
     findings.push(source_sizes::check_keyless(&mut session, spec, &tables).await?);
     findings.push(source_sizes::check_history(&mut session, spec, &grants).await?);
     if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {

@@ -10,8 +10,11 @@ use mysql_async::prelude::Queryable;
 use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::schema::column::Generated;
-use crate::core::table::schema::{ColumnKind, TableSchema};
+use crate::core::table::recomputation::is_computable;
+use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::GENERATE_OR_OMIT;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight::settings::global;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -22,10 +25,11 @@ const ROWS: usize = 500;
 const TIME_MAX_MS: u32 = 500;
 
 /// A finding for each generated column whose values a strict server would refuse.
-pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_streamed: bool) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     findings.extend(check_images(session, tables).await?);
     for table in tables {
+        findings.extend(check_generated_values(table, session.flavor()).filter(|_| is_streamed));
         let is_made = |name: &str| !table.is_plain(name);
         let columns = table
             .columns
@@ -60,6 +64,24 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
         }
     }
     Ok(findings)
+}
+
+/// Checks that a job can obtain the generated values that the target does not compute. `source` is the source server.
+pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Finding> {
+    let is_lacking =
+        |(at, column): &(usize, &Column)| column.is_generated && table.is_plain(&column.name) && !is_computable(table, *at);
+    let (_, column) = table
+        .columns
+        .iter()
+        .enumerate()
+        .find(is_lacking)
+        .filter(|_| source.omits_generated_in_updates())?;
+    let object = format!("generated column `{}` of {}", column.name, table.name);
+    Some(Check::new(ErrorCode::PlainColumnsNeedFullRows, &object).fail(
+        format!("an ordinary column on the target, but {source} does not log its value in an UPDATE"),
+        "a column that the target computes, or whose values are in the binary log",
+        GENERATE_OR_OMIT,
+    ))
 }
 
 /// Checks that the source logs full row images if the job uses `plain_columns`. The value of such a generated column is taken

@@ -10,6 +10,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::cursor::Cursor;
 use crate::core::schema::index::{IndexOrigin, PRIMARY};
 use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
 use crate::core::scope::table_map::with_map;
@@ -103,6 +104,14 @@ impl<'a> DdlResolver<'a> {
     ) -> Result<Result<TableSchema, Unsupported>, Error> {
         let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
         system_zone::resolve(session, text, &mut ddl.session).await?;
+        if ddl.session.server.is_mariadb_at_least(100_600)
+            && Cursor::new(text, &ddl.session).is_ok_and(|cursor| cursor.mentions_utf8())
+        {
+            let old_mode = session.first::<String>("SELECT @@GLOBAL.old_mode").await?.unwrap_or_default();
+            if !old_mode.contains("UTF8_IS_UTF8MB3") {
+                return Ok(Err(Unsupported("the name utf8 for utf8mb4".into())));
+            }
+        }
         let current_indexes = match derivation {
             Derivation::Alter(before)
                 if before

@@ -13,12 +13,13 @@ use crate::core::row::layout::RowError;
 use crate::core::scope::projection::{Projection, ProjectionError};
 use crate::core::stream::item::{Chunk, Item, TxnPart};
 use crate::core::stream::transaction_set::TransactionId;
+use crate::core::table::recomputation::is_computable;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
-use crate::mysql::source::chunks::generated_values::{fill, is_computable};
+use crate::mysql::source::chunks::generated_values::fill;
 use crate::mysql::stages::source_start::schema_id;
 
 #[derive(Debug)]

@@ -62,10 +62,13 @@ pub fn handwritten() -> Vec<Case> {
     include_str!("statements.sql").split("\n\n").map(case).collect()
 }
 
-/// Returns each distinct CREATE TABLE in the scripts under `folder`, with the statements that alter that table.
-pub fn in_folder(folder: &Path) -> Vec<Case> {
+/// Returns each distinct CREATE TABLE in the scripts under `folder`, and if `has_changes`, the statements that alter that table.
+pub fn in_folder(folder: &Path, has_changes: bool) -> Vec<Case> {
     let mut cases = Vec::new();
     read_folder(folder, &mut cases);
+    for case in &mut cases {
+        case.retain(|statement| has_changes || statement.creates);
+    }
     let mut seen = BTreeSet::new();
     cases.retain(|case| seen.insert(case.iter().map(|statement| statement.sql.to_lowercase()).collect::<String>()));
     cases

@@ -15,13 +15,14 @@ use oracle::{Outcome, Report, Sandbox};
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn model_agrees_with_servers() {
-    let report = compare(&cases::handwritten(), "model").await;
+    let report = compare(&cases::handwritten(), "model", true).await;
     assert_eq!(report.percent("", &[Outcome::Wrong, Outcome::Rejected]), 0.0);
     assert_eq!(report.percent("definition", &[Outcome::Refused]), 0.0);
     assert!(report.percent("statement", &[Outcome::Refused]) < 5.0);
 }
 
-/// `PEER_CORPUS` is a folder of test scripts. `PEER_CORPUS_STEP=n` runs only every nth case.
+/// `PEER_CORPUS` is a folder of test scripts. `PEER_CORPUS_STEP=n` runs only every nth case, and
+/// `PEER_CORPUS_DEFINITIONS` only parses and prints the definitions.
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn model_agrees_with_servers_on_corpus() {
@@ -29,8 +30,9 @@ async fn model_agrees_with_servers_on_corpus() {
         return;
     };
     let step = std::env::var("PEER_CORPUS_STEP").map_or(1, |step| step.parse().unwrap());
-    let cases: Vec<Case> = cases::in_folder(Path::new(&folder)).into_iter().step_by(step).collect();
-    let report = compare(&cases, "corpus").await;
+    let has_changes = std::env::var_os("PEER_CORPUS_DEFINITIONS").is_none();
+    let cases = cases::in_folder(Path::new(&folder), has_changes);
+    let report = compare(&cases.into_iter().step_by(step).collect::<Vec<_>>(), "corpus", has_changes).await;
     assert!(report.percent("definition", &[Outcome::Refused]) <= 0.5);
     assert!(report.percent("statement", &[Outcome::Refused]) <= 2.0);
     // The suite also exercises bugs of the servers, which the model does not imitate.
@@ -49,7 +51,7 @@ async fn every_server_collation_is_known() {
 }
 
 /// Uses each server as the source, with itself and the other server as targets.
-async fn compare(cases: &[Case], prefix: &str) -> Report {
+async fn compare(cases: &[Case], prefix: &str, has_changes: bool) -> Report {
     let sandbox = async |server: Server, role: &str| {
         let schema = format!("{prefix}_{}_{role}", std::process::id());
         Sandbox::new(server.conn().await, server.conn().await, &schema).await
@@ -59,7 +61,14 @@ async fn compare(cases: &[Case], prefix: &str) -> Report {
         let mut source = sandbox(own, "source").await;
         let mut twin = sandbox(own, "twin").await;
         let mut others = [sandbox(other, "target").await];
-        oracle::run(cases, &mut source, &mut twin, &mut others, &mut report).await;
+        oracle::run(
+            cases,
+            &mut source,
+            &mut twin,
+            &mut others[..usize::from(has_changes)],
+            &mut report,
+        )
+        .await;
         for sandbox in [source, twin].into_iter().chain(others) {
             sandbox.remove().await;
         }

@@ -230,6 +230,7 @@ struct Step {
 }
 
 /// Runs the cases on `source`. `twin` is on the same server, and `others` are on other servers.
+/// If `others` is empty, only the definitions are checked.
 pub async fn run(cases: &[Case], source: &mut Sandbox, twin: &mut Sandbox, others: &mut [Sandbox], report: &mut Report) {
     let plain = source.session().await;
     let label = source.server.to_string();
@@ -255,7 +256,7 @@ pub async fn run(cases: &[Case], source: &mut Sandbox, twin: &mut Sandbox, other
                 report.record(&format!("{label} definition"), sql, result);
             }
             let Ok(real) = source.parse(&printed) else { continue };
-            if NEVER_REPLICATED.iter().any(|mark| printed.contains(mark)) {
+            if others.is_empty() || NEVER_REPLICATED.iter().any(|mark| printed.contains(mark)) {
                 continue;
             }
             let mut step = Step {

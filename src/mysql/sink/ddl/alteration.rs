@@ -14,9 +14,9 @@ use crate::core::disposition::Disposition;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::change::{ChangeIntent, TableChange};
-use crate::core::schema::column::ColumnDefault;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
-use crate::core::schema::safety::{Circumstances, row_risk};
+use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::session::sql_mode;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
@@ -132,10 +132,15 @@ pub(super) async fn plan(
     }
     let planned = TargetChange::new(session, at, step, (before, &mut after), &others, earlier.is_approved).await?;
     let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
+    let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
+    let taken = planned.new_columns().next().filter(|_| is_anticipated);
+    let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken?.name)));
     let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
-    let own_data = planned.own_data(before);
+    let own_data = planned
+        .own_data(before, at)
+        .or_else(|| Some(format!("the values of column `{}`", taken?.name)));
     let mut plan = Alteration {
-        change: Some(planned).filter(|_| !is_done),
+        change: Some(planned).filter(|_| !is_done && !is_anticipated),
         ..unchanged(after)
     };
     let Some(reason) = doubt else { return Ok(plan) };
@@ -146,7 +151,7 @@ pub(super) async fn plan(
         plan.objection = Some(objection(at, &found, fix));
         return Ok(plan);
     }
-    info!(table = %before.name, reason = %Redactable::sensitive(&reason), "the table will be copied again");
+    info!(table = %before.name, reason, "the schema change requires a new copy of the table");
     if before.is_archive() && !before.state.is_staged {
         require_mergeable(at, step, before, &plan.table)?;
         plan.copy = Some(ExistingRowsAction::Merged);
@@ -404,18 +409,28 @@ impl TargetChange {
         }
     }
 
-    /// Returns a reason for copying the table again that lies in the target's table; `None` if there is none.
-    fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
-        let mut added = self
-            .after
+    /// Whether an operator added or renamed the columns before the source did, so that the statement would fail.
+    fn is_anticipated(&self) -> bool {
+        let is_taken =
+            |column: &ColumnDefinition| self.before.column(&column.name).is_none() && self.current.column(&column.name).is_some();
+        self.after.columns.iter().any(is_taken) && self.model().unmet(&self.current).is_empty()
+    }
+
+    fn new_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
+        self.after
             .columns
             .iter()
-            .filter(|column| is_made_by_hand && self.model().origin(&column.name).is_none());
-        let volatile = added.find(|column| {
+            .filter(|column| self.model().origin(&column.name).is_none())
+    }
+
+    /// Returns a reason for copying the table again that lies in the target's table; `None` if there is none.
+    fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
+        let volatile = self.new_columns().filter(|_| is_made_by_hand).find(|column| {
             column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
         });
         let is_partitioned_otherwise =
             !self.before.has_partitions_of(&self.current) && !self.after.has_partitions_of(&self.current);
+        let renames = self.intent.renamed_columns.iter().any(|(old, new)| old != new);
         match volatile {
             Some(column) => Some(format!(
                 "column `{}` was added by hand, and may have other values than on the source",
@@ -424,21 +439,29 @@ impl TargetChange {
             None if self.intent.removes_rows() && is_partitioned_otherwise => {
                 Some("the target's table has other partitions".into())
             }
+            // After a crash, the definition would not show whether the statement has run.
+            None if renames && definition_hash(&self.before) == definition_hash(&self.after) => {
+                Some("columns exchange their names and positions".into())
+            }
             None => None,
         }
     }
 
     /// Describes the data that the target's table has and its source does not; `None` if there is none.
-    fn own_data(&self, table: &TableSchema) -> Option<String> {
+    fn own_data(&self, table: &TableSchema, at: &DdlContext) -> Option<String> {
         let is_own = |name: &str| self.before.column(name).is_none() && self.after.column(name).is_none();
         let column = self
             .current
             .columns
             .iter()
             .find(|column| is_own(&column.name) && !table.state.is_staged);
+        let computed = unportable_columns(&table.definition, at.server)
+            .into_iter()
+            .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
         let skips = table.map.as_ref().is_some_and(|map| !map.skip.is_empty());
         column
             .map(|column| format!("column `{}`, which only the target has", column.name))
+            .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
             .or(skips.then(|| "the effect of `filter.skip`".into()))
     }
 
@@ -493,7 +516,7 @@ impl TargetChange {
         let before = at.known(step.tables()[0])?;
         // After a crash, a finished rename would hide that the table was not altered.
         let renames = at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
-        let may_copy = is_curable && !renames && self.own_data(before).is_none() && can_copy(session, at, before).await?;
+        let may_copy = is_curable && !renames && self.own_data(before, at).is_none() && can_copy(session, at, before).await?;
         if may_copy {
             info!(table = %before.name, %error, "the table cannot be altered in place, and will be copied again");
         }

@@ -9,6 +9,7 @@ use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
 use crate::core::schema::compare::differences;
 use crate::core::schema::constraint::ForeignKey;
+use crate::core::schema::safety::doubtful_columns;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
@@ -94,7 +95,7 @@ impl Steps<'_> {
 
     async fn alter(&mut self, step: &DdlStep, name: &TableName) -> Result<(), Error> {
         let Alteration {
-            table: after,
+            table: mut after,
             change,
             mut copy,
             ..
@@ -125,8 +126,11 @@ impl Steps<'_> {
                 ExistingRowsAction::Emptied
             });
         }
+        if copy == Some(ExistingRowsAction::Dropped) {
+            after.choose_plain_columns(self.at.server);
+        }
         if after.columns != before.columns {
-            warn_generated_columns(&after);
+            warn_generated_columns(&after, self.at);
         }
         let outcome = &mut self.at.outcome;
         outcome.put(after);
@@ -148,7 +152,7 @@ impl Steps<'_> {
             let found = inspect::definition(self.session, target).await?.unwrap_or_default();
             alteration::require_expected(self.at, target, &expected, &differences(&expected, &found))?;
         }
-        warn_generated_columns(&table);
+        warn_generated_columns(&table, self.at);
         self.at.outcome.put(table);
         Ok(())
     }
@@ -402,11 +406,14 @@ impl Steps<'_> {
 }
 
 /// Warns about generated columns that the target treats differently. `peer check` gives the same warnings for a job's initial tables.
-fn warn_generated_columns(table: &TableSchema) {
+fn warn_generated_columns(table: &TableSchema, at: &DdlContext) {
     for column in &table.state.plain_columns {
         warn!(table = %table.target_name(), column, "a generated column is an ordinary column on the target, which the job fills (PEER2050)");
     }
     let table = table.on_target();
+    for column in doubtful_columns(&table.definition, at.ddl.session.server, at.server) {
+        warn!(table = %table.name, column = %column.name, "the target may compute other values for a generated column (PEER2050)");
+    }
     for column in table.definition.zoned_columns() {
         warn!(table = %table.name, column = %column.name, "a generated column depends on the time zone, and may differ on the target (PEER2046)");
     }

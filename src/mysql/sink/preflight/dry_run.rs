@@ -13,7 +13,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::redactable;
 use crate::core::schema::TableDefinition;
-use crate::core::schema::safety::unportable_columns;
+use crate::core::schema::safety::{doubtful_columns, unportable_columns};
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
 use crate::core::scope::protected_schemas::shadow_schema;
@@ -21,6 +21,7 @@ use crate::core::sql::name::is_same_name;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::suggested_fix;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::grant;
 use crate::mysql::preflight::source_tables::list;
@@ -46,7 +47,7 @@ pub(super) async fn check(
     let mut findings = Vec::new();
     findings.extend(check_time_zones(&source.tables));
     let present = existing_tables(session, &source.tables).await?;
-    findings.extend(check_translations(&source.tables, &present, session.flavor().server()));
+    findings.extend(check_translations(source, &present, session.flavor().server()));
     let missing: Vec<&TableFacts> = source
         .tables
         .iter()
@@ -106,6 +107,7 @@ fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
             redactable!("error {code}: {}", message),
             message.map(|message| suggested_fix(*code, message, Some(name))),
         ),
+        Error::Unsuitable { found, fix, .. } => (found.clone(), fix.clone().into()),
         other => (other.message(), other.fix()),
     };
     if refused.others > 0 {
@@ -226,22 +228,28 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
 }
 
 /// Warns about what applications would find changed in the tables on a server of another family or version.
-fn check_translations(tables: &[TableFacts], present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Finding> {
+fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Finding> {
     let mut changes = Vec::new();
     let mut collations = BTreeSet::new();
-    for (name, definition) in tables
+    let from = Flavor::new(&source.server.version)?.server();
+    for (name, definition) in source
+        .tables
         .iter()
         .filter_map(|table| Some((&table.target, table.definition.as_ref()?)))
     {
-        let plain = unportable_columns(definition, server)
-            .into_iter()
-            .filter(|_| !present.contains(name));
-        let plain = plain.map(|column| format!("the generated column `{column}` is an ordinary column, which the job fills"));
-        changes.extend(
-            plain
-                .chain(for_target(definition, &name.table, server).notes)
-                .map(|note| format!("in {name}, {note}")),
-        );
+        let plain = unportable_columns(definition, server);
+        let generated = definition.columns.iter().filter_map(|column| {
+            let effect = if plain.contains(&column.name) && !present.contains(name) {
+                "is an ordinary column, which the job fills"
+            } else if doubtful_columns(definition, from, server).contains(&column) {
+                "may get other values than on the source"
+            } else {
+                return None;
+            };
+            Some(format!("the generated column `{}` {effect}", column.name))
+        });
+        let notes = generated.chain(for_target(definition, &name.table, server).notes);
+        changes.extend(notes.map(|note| format!("in {name}, {note}")));
         let used = definition.columns.iter().filter_map(|column| column.collation.as_ref());
         collations.extend(
             used.filter(|own| own.nearest_on(server) != **own)
@@ -252,7 +260,7 @@ fn check_translations(tables: &[TableFacts], present: &BTreeSet<TableName>, serv
     (!changes.is_empty()).then(|| {
         Check::new(ErrorCode::DefinitionTranslated, &format!("definitions on {server}")).warn(
             list(&changes),
-            "the source's definitions. The rows are the same, but applications may notice these changes after a switch",
+            "the source's definitions. Applications may notice these changes after a switch",
             "before you switch applications to the target, review these tables there, and alter them as needed",
         )
     })

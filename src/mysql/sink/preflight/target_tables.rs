@@ -9,22 +9,20 @@ use crate::core::check::report::{CheckRequest, SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
-use crate::core::sql::name::has_name;
 use crate::core::table::compatibility;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::GENERATE_OR_OMIT;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{inconclusive, refused};
 use crate::mysql::preflight::other_jobs;
 use crate::mysql::preflight::settings::global;
 use crate::mysql::preflight::source_tables::list;
+use crate::mysql::preflight::source_values::check_generated_values;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::require_innodb;
-use crate::mysql::source::chunks::generated_values::is_computable;
 use crate::mysql::suggested_sql::rename_to_backup;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
@@ -54,7 +52,7 @@ pub(super) async fn check(
         if spec.source.start != StartPoint::SnapshotOnly {
             let kept = readable.get(name).filter(|_| sink.existing_table != ExistingTable::Drop);
             let expected = expected_table(table, kept.map_or(&[], |kept| &kept.columns), session.flavor());
-            findings.extend(check_generated_values(&expected, source));
+            findings.extend(Flavor::new(&source.server.version).and_then(|flavor| check_generated_values(&expected, flavor)));
         }
         if !found.contains_key(name) {
             let object = format!("table {name} on the target");
@@ -217,20 +215,6 @@ fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> T
     table.choose_plain_columns(flavor.server());
     table.keep_generated(existing);
     table
-}
-
-/// Checks that the source logs the generated values that the target does not compute.
-fn check_generated_values(table: &TableSchema, source: &SourceFacts) -> Option<Finding> {
-    let is_lacking = |at: &usize| has_name(&table.state.plain_columns, &table.columns[*at].name) && !is_computable(table, *at);
-    let column = &table.columns[(0..table.columns.len()).find(is_lacking)?].name;
-    let flavor = Flavor::new(&source.server.version).filter(|flavor| flavor.omits_generated_in_updates())?;
-    let object = format!("generated column `{column}` of {}", table.name);
-    let check = Check::new(ErrorCode::PlainColumnsNeedFullRows, &object);
-    Some(check.fail(
-        format!("an expression that the target may compute differently, and {flavor} does not log its value in an UPDATE"),
-        "a column that the target computes, or whose values are in the binary log",
-        GENERATE_OR_OMIT,
-    ))
 }
 
 /// Returns how the table differs from the source table.

@@ -23,13 +23,13 @@ use crate::core::stream::catalog::Catalog;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
+use crate::core::table::recomputation::is_computable;
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::event::Query;
 use crate::mysql::source::binlog::ghost_rows::{GHOST, GhostRows};
 use crate::mysql::source::binlog::query_session::{self, updated_schemas};
-use crate::mysql::source::chunks::generated_values::is_computable;
 
 /// The name of the columns that exist only in the binary log. No real column has an empty name.
 pub(super) const HIDDEN_COLUMN: &str = "";

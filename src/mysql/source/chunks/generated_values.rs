@@ -12,8 +12,7 @@ use mysql_async::{Conn, Value};
 
 use crate::core::row::change::Row;
 use crate::core::row::layout::RowLayout;
-use crate::core::schema::data_type::DataType as T;
-use crate::core::schema::server::Family;
+use crate::core::table::recomputation::add_inputs;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::canonical::encode_value;
 use crate::mysql::error::Error;
@@ -22,39 +21,6 @@ use crate::mysql::source::chunks::filter_oracle::{FilterOracle, constant};
 
 /// Size at which a statement takes no more rows. Far below the default `max_allowed_packet`.
 const STATEMENT_BYTES: usize = 256 << 10;
-
-/// Whether this is a generated column that is ordinary on the target, and whose value `fill` can supply.
-pub(crate) fn is_computable(table: &TableSchema, at: usize) -> bool {
-    let column = &table.columns[at];
-    let is_wanted = table.definition.family == Family::MariaDb && column.is_generated && table.is_plain(&column.name);
-    let is_supported = |own: &T| {
-        matches!(
-            own,
-            T::Int { .. } | T::Decimal { .. } | T::Char(_) | T::VarChar(_) | T::Text(_)
-        )
-    };
-    is_wanted && is_supported(&table.definition.columns[at].data_type) && add_inputs(table, at, &mut BTreeSet::new())
-}
-
-/// Adds a column and all columns from which it is computed. Returns whether variables can stand in for all of them.
-fn add_inputs(table: &TableSchema, at: usize, inputs: &mut BTreeSet<usize>) -> bool {
-    let (definition, column) = (&table.definition, &table.definition.columns[at]);
-    if matches!(
-        column.data_type,
-        T::Geometry(_) | T::Vector(_) | T::Uuid | T::Inet4 | T::Inet6
-    ) {
-        return false;
-    }
-    let is_new = inputs.insert(at);
-    let Some(generated) = column.generated.as_ref().filter(|_| is_new) else {
-        return true;
-    };
-    let ordinal = |name| table.columns.iter().position(|column| column.name == name);
-    let mut operands = generated.expression.columns().map(ordinal);
-    !definition.is_zoned(&generated.expression)
-        && !generated.expression.reads_column_attributes()
-        && operands.all(|at| at.is_some_and(|at| add_inputs(table, at, inputs)))
-}
 
 /// Replaces the NULLs in the `wanted` columns, which must be computable, with the values of their expressions.
 ///
