@@ -298,8 +298,8 @@ fn ddl_can_be_skipped_only_if_rows_stay_readable() {
 
     cluster.on_target(&["ALTER TABLE {}.a ADD COLUMN w INT"]);
     cluster.on_source(&[
-        "ALTER TABLE {}.a ADD COLUMN w INT",
-        "INSERT INTO {}.a VALUES (31, 'behind', 1)",
+        "ALTER TABLE {}.a ADD COLUMN w INT, ADD COLUMN x INT",
+        "INSERT INTO {}.a VALUES (31, 'behind', 1, 2)",
     ]);
     let failed = cluster.await_state("failed");
     let gtid = gtid_in(&failed["failure"]["text"]);

@@ -131,12 +131,20 @@ async fn cut_over(server: Server, schema: &str) {
     let rename = ["rename /* gh-ost */ table `{}`.`t` to `{}`.`_t_del`, `{}`.`_t_gho` to `{}`.`t`"];
     let unlocking = async {
         await_waiting(server, schema, 2).await;
-        run(
-            &mut locker,
-            schema,
-            &["drop /* gh-ost */ table if exists `{}`.`_t_del`", "unlock tables"],
-        )
-        .await;
+        run(&mut locker, schema, &["drop /* gh-ost */ table if exists `{}`.`_t_del`"]).await;
+        // The rename locks its tables in the order of their names. Until it waits for `t`, the INSERT would overtake it, and be lost.
+        let mut prober = server.conn().await;
+        run(&mut prober, schema, &["SET lock_wait_timeout = 1"]).await;
+        let start = std::time::Instant::now();
+        while prober
+            .query_drop(format!("SELECT 1 FROM {schema}._t_gho LIMIT 0"))
+            .await
+            .is_ok()
+        {
+            assert!(start.elapsed() < LIMIT, "the rename locks the ghost table");
+        }
+        prober.disconnect().await.unwrap();
+        run(&mut locker, schema, &["unlock tables"]).await;
     };
     let renaming = async {
         await_waiting(server, schema, 1).await;
