@@ -19,7 +19,7 @@ pub(crate) fn is_computable(table: &TableSchema, at: usize) -> bool {
     is_wanted && is_supported(&table.definition.columns[at].data_type) && add_inputs(table, at, &mut BTreeSet::new())
 }
 
-/// Adds a column and all columns from which it is computed. Returns whether variables can stand in for all of them.
+/// Adds a column and all columns from which it is computed. Returns whether a local variable can replace each of them.
 pub(crate) fn add_inputs(table: &TableSchema, at: usize, inputs: &mut BTreeSet<usize>) -> bool {
     let (definition, column) = (&table.definition, &table.definition.columns[at]);
     if matches!(
