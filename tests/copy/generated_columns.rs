@@ -101,7 +101,8 @@ fn virtual_column_that_cannot_be_computed_can_be_omitted() {
     cluster.cli(&["purge", "uncomputable", "--yes"]);
     cluster.job.sink = "existing_table = \"drop\"\n".into();
     cluster.job.extra = cluster.expand(&format!("{rule}columns = [\"id\", \"v\"]\n"));
-    cluster.submit();
+    // The job drops the table and creates it again, so it cannot be queried until the job streams.
+    cluster.start_job();
     cluster.await_rows(servers().target, "1[1],2text");
     cluster.on_source(&["INSERT INTO {}.t (id, v) VALUES (3, '[3]')"]);
     cluster.await_rows(servers().target, "1[1],2text,3[3]");
