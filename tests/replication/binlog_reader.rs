@@ -10,7 +10,7 @@ use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
 use peer::core::row::value::{DateTimeValue, Value};
-use peer::core::stream::position::BinlogPosition;
+use peer::core::stream::position::{BinlogPosition, is_at_or_after};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::schema_change::DdlStep;
 use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
@@ -511,6 +511,7 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
     let from = executed().await;
     let insert = |id: u32| format!("INSERT INTO {}.t VALUES ({id}, 'x')", schema.base);
     let mut statements: Vec<_> = (0..10).map(insert).collect();
+    statements.push("FLUSH BINARY LOGS".into());
     let has_tags = !servers().source.is_before_9().await;
     let tag = if has_tags { ":peer_tag" } else { "" };
     statements.push(format!("SET SESSION gtid_next = 'AUTOMATIC{tag}'"));
@@ -540,10 +541,11 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
             Change::Partial { .. } => 'p',
             Change::Cascade(_) => 'c',
         });
-        ends.push(found.end.offset);
+        ends.push(found.end);
     }
     assert_eq!(kinds, ['i', 'i', 'i', 'i', 'i', 'i', 'u', 'd']);
-    assert!(ends.is_sorted(), "positions go back: {ends:?}");
+    assert!(ends.is_sorted_by(|a, b| is_at_or_after(b, a)), "positions go back: {ends:?}");
+    assert_ne!(ends[0].file, ends[7].file, "the reader follows the rotation");
     // What others did meanwhile may be missing at the end only.
     while !until.is_subset_of(&seen) {
         match next(&mut reader).await.unwrap() {
