@@ -66,7 +66,7 @@ fn run_via_other_peer(peers: &PeerGroup, command: &str, name: &str) {
 /// Drains the owner of a task while rows flow, then lets it take tasks again.
 fn drain_owner(cluster: &TestCluster, traffic: &Traffic, task: &str) -> String {
     let peers = &cluster.peers;
-    let from = owner(peers, task);
+    let from = cluster.await_task_peer(task);
     run_via_other_peer(peers, "drain", &from);
     await_moved(peers, task, &from);
     cluster.runtime.block_on(traffic.await_new_row());
@@ -112,7 +112,7 @@ fn planned_moves_lose_no_rows() {
     await_moved(&cluster.peers, "sink", &from);
     cluster.runtime.block_on(traffic.await_new_row());
 
-    let from = owner(&cluster.peers, "source");
+    let from = cluster.await_task_peer("source");
     cluster.peers.peer(&from).json(&["node", "leave"]).unwrap();
     let asked = cluster
         .peers

@@ -100,8 +100,7 @@ fn end(cluster: &TestCluster) {
 
 /// Kills the peer that runs the sink, waits for another one, and starts it again.
 fn kill_sink(cluster: &mut TestCluster) {
-    let status = cluster.await_status("a sink", |status| status["sink"]["peer"].is_string());
-    let name = status["sink"]["peer"].as_str().unwrap().to_owned();
+    let name = cluster.await_task_peer("sink");
     cluster.peers.peer_mut(&name).kill();
     cluster.await_status("another sink", |status| {
         status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str()

@@ -121,7 +121,7 @@ fn constraint_update_moves_only_the_affected_task() {
     };
     for task in ["sink", "source"] {
         let (epoch, _, sinks, sources) = task_starts(&cluster);
-        let owner = cluster.status()[task]["peer"].as_str().unwrap().to_owned();
+        let owner = cluster.await_task_peer(task);
         cluster.job.extra.push_str(&without(task, &owner));
         cluster.cli(&["submit", "--update", &cluster.file()]);
         until(&format!("the {task} leaves {owner}"), SOON, || {

@@ -227,7 +227,7 @@ fn prepared_transaction_survives_source_and_peer_restarts() {
 
     for (round, task) in [(1, "sink"), (2, "source")] {
         hold(&cluster, round);
-        let name = cluster.status()[task]["peer"].as_str().unwrap().to_owned();
+        let name = cluster.await_task_peer(task);
         cluster.peers.peer_mut(&name).kill();
         let is_other = |status: &Value| status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str();
         await_job(&cluster, "the other peer has the sink", is_other);

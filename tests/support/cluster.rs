@@ -338,6 +338,13 @@ impl TestCluster {
         Self::await_job(self.peers.any(), job, &format!("{job} is {state}"), is_so)
     }
 
+    /// Waits until the status names the peer that runs `task` (`source` or `sink`), and returns that name. A sink that has just
+    /// taken over reports that it streams before it reports its source.
+    pub fn await_task_peer(&self, task: &str) -> String {
+        let status = self.await_status(&format!("a peer runs the {task}"), |status| status[task]["peer"].is_string());
+        status[task]["peer"].as_str().expect("a name").to_owned()
+    }
+
     /// Waits until table `t` of a server has these rows, `1a,2b` for (1, 'a') and (2, 'b').
     pub fn await_rows(&self, server: Server, expected: &str) {
         let rows = "SELECT IFNULL(GROUP_CONCAT(CONCAT(id, v) ORDER BY id), '') FROM {}.t";
