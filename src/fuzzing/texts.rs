@@ -62,7 +62,7 @@ pub(super) fn definition(data: &[u8]) {
             schema_collation: &SqlCollation::default(),
             current_indexes: &[],
         };
-        let parsed = TableDefinition::create(context).or_else(|_| TableDefinition::from_server(create, "s", server.family));
+        let parsed = TableDefinition::create(context).or_else(|_| TableDefinition::from_server(create, "s", server));
         let Ok(before) = parsed else { continue };
         let altered = before.alter(StatementContext {
             text: alter.as_bytes(),

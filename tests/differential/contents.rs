@@ -41,6 +41,10 @@ impl Contents {
         Self(tables)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Describes how the tables, outlines or rows of `actual` differ. It may be on a server of any family.
     ///
     /// The description starts with its class: `tables`, `outline` or `rows`.

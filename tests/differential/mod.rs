@@ -40,15 +40,18 @@ fn p11_kafka_consumer_matches_the_source() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p11_recorded_cases_still_pass() {
-    run_cases(&std::env::var_os("DIFFERENTIAL_CASE").map_or_else(cases_folder, PathBuf::from));
+    run_cases(
+        &std::env::var_os("DIFFERENTIAL_CASE").map_or_else(cases_folder, PathBuf::from),
+        |_| true,
+    );
 }
 
 fn cases_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/cases")
 }
 
-/// Replays one script, or those that are directly in a folder.
-fn run_cases(path: &Path) {
+/// Replays one script, or those that are directly in a folder and that `is_wanted` accepts.
+fn run_cases(path: &Path, is_wanted: impl Fn(&Script) -> bool) {
     let mut files = match std::fs::read_dir(path) {
         Ok(entries) => entries
             .map(|entry| entry.unwrap().path())
@@ -57,8 +60,10 @@ fn run_cases(path: &Path) {
         Err(_) => vec![path.to_owned()],
     };
     files.sort();
-    let failures = in_parallel(files.into_iter(), |worker, file| {
-        let script = Script::parse(&std::fs::read_to_string(&file).unwrap());
+    let read = |file: PathBuf| (Script::parse(&std::fs::read_to_string(&file).unwrap()), file);
+    let cases: Vec<_> = files.into_iter().map(read).filter(|(script, _)| is_wanted(script)).collect();
+    assert!(!cases.is_empty(), "no cases in {}", path.display());
+    let failures = in_parallel(cases.into_iter(), |worker, (script, file)| {
         let (accepted, verdict) = worker.replay(&script);
         let name = file.file_name().unwrap().display().to_string();
         if let Some(step) = script.steps.iter().find(|step| !accepted.steps.contains(step)) {

@@ -1,10 +1,11 @@
-//! Fixed pairs of servers: the recorded cases in `cases/SOURCE_TARGET`, and a few seeds across families.
+//! Fixed pairs of servers: the recorded cases in `cases/pairs`, and a few seeds across families.
 
 use crate::differential::{cases_folder, run_cases, run_seeds, session};
 
 fn run_cases_of(source: &'static str, target: &'static str) {
     session::use_pair(source, target);
-    run_cases(&cases_folder().join(format!("{source}_{target}")));
+    let pair = format!("{source} {target}");
+    run_cases(&cases_folder().join("pairs"), |script| script.pairs.contains(&pair));
 }
 
 fn run_seeds_on(source: &'static str, target: &'static str) {

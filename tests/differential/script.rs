@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! -- A comment.
+//! @servers 5.7 8.4         a source and a target on which a case in `cases/pairs` runs; may be repeated
 //! @option renamed          also `kafka`, `two-schemas`, and `may-refuse` (the job may be refused when it is submitted)
 //! CREATE TABLE t (…);      one statement per line; `{a}` is the default schema, and `{b}` the second schema
 //! BEGIN;
@@ -51,6 +52,8 @@ pub enum Step {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
+    /// The source and target of each `@servers` line.
+    pub pairs: Vec<String>,
     pub options: Options,
     pub steps: Vec<Step>,
 }
@@ -65,6 +68,7 @@ impl Script {
                 ("@option renamed", _) => script.options.renamed = true,
                 ("@option two-schemas", _) => script.options.two_schemas = true,
                 ("@option may-refuse", _) => script.options.may_refuse = true,
+                (line, _) if let Some(pair) = line.strip_prefix("@servers ") => script.pairs.push(pair.to_owned()),
                 (line, _) if line.starts_with('@') => script.steps.push(Step::Job(Event::parse(line))),
                 (line, Some(Step::Sql(statements))) if line.starts_with(' ') => statements.push(sql),
                 _ => script.steps.push(Step::Sql(vec![sql])),

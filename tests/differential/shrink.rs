@@ -37,8 +37,8 @@ fn with_maximum_lag(script: &Script) -> Script {
         Step::Sql(_) => vec![step.clone()],
     });
     Script {
-        options: script.options,
         steps: steps.collect(),
+        ..script.clone()
     }
 }
 

@@ -107,7 +107,7 @@ impl Worker {
             writer: Session::open(*SOURCE),
             script: Script {
                 options,
-                steps: Vec::new(),
+                ..Script::default()
             },
             is_latin1: false,
             is_submitted: false,
@@ -389,6 +389,10 @@ impl Trial<'_> {
                 .difference(&actual)
                 .or_else(|| definitions?.definition_difference(&actual))
         })?;
+        // A job without tables has nothing to compare.
+        if source.is_empty() {
+            return Ok(());
+        }
         self.verify()
     }
 

@@ -86,7 +86,7 @@ mod tests {
         ];
         let table = table(&[&staying[..2], &waiting, &staying[2..]].concat());
         let found = deferred_indexes(&table, MANY);
-        let definitions: Vec<String> = found.iter().map(|index| index.sql(table.definition.family)).collect();
+        let definitions: Vec<String> = found.iter().map(|index| index.sql(table.definition.server.family)).collect();
         assert_eq!(definitions, waiting);
         assert_eq!(found[1].name, "b`x");
     }

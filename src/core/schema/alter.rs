@@ -13,7 +13,7 @@ use super::data_type::DataType;
 use super::index::{Index, IndexKind, IndexOrigin, PRIMARY, add_indexes};
 use super::options::Options;
 use super::partition::Partitioning;
-use super::server::Family;
+use super::server::{Family, ServerVersion};
 use super::session::sql_mode;
 use super::table::{INNODB, StatementContext, TableDefinition};
 use super::{Result, Unsupported, unsupported};
@@ -101,7 +101,7 @@ impl<'a> AlterClauses<'a> {
         }
         let mut table = before.clone();
         if !cursor.is_printed {
-            table.family = session.server.family;
+            table.server = session.server;
         }
         Ok(Self {
             context,
@@ -123,12 +123,15 @@ impl<'a> AlterClauses<'a> {
         cursor.skip_statement_settings();
         cursor.expect("create")?;
         cursor.eat("or replace");
+        let mut server = ServerVersion::default();
+        if cursor.eat("mariadb") {
+            server.family = Family::MariaDb;
+        }
+        if cursor.eat("version") {
+            server.number = cursor.integer()?;
+        }
         let empty = TableDefinition {
-            family: if cursor.eat("mariadb") {
-                Family::MariaDb
-            } else {
-                Family::MySql
-            },
+            server,
             collation: context.schema_collation.clone(),
             ..TableDefinition::default()
         };
@@ -642,7 +645,7 @@ impl<'a> AlterClauses<'a> {
         };
         // MariaDB numbers from 1 again if it rebuilds the table in place.
         let is_rebuilt = self.intent.rebuilds || table.columns != self.before.columns;
-        let may_restart_numbers = table.family == Family::MariaDb
+        let may_restart_numbers = table.server.is_mariadb()
             && self.context.session.ignores_foreign_keys
             && is_rebuilt
             && !self.before.foreign_keys.is_empty();
@@ -663,7 +666,7 @@ impl<'a> AlterClauses<'a> {
         // Other engines ignore foreign keys, but still create their indexes.
         table.foreign_keys.retain(|_| table.engine.is_none());
         let mut taken: Vec<String> = table.checks.iter().map(|check| check.name.clone()).collect();
-        if table.family == Family::MariaDb {
+        if table.server.is_mariadb() {
             taken.extend(self.additions.checks.iter().map(|check| check.name.clone()));
             taken.extend(
                 table
@@ -679,7 +682,7 @@ impl<'a> AlterClauses<'a> {
                     .map(|number: u64| format!("CONSTRAINT_{number}"))
                     .find(|name| !has_name(&taken, name));
                 check.name = unused
-                    .filter(|_| table.family == Family::MariaDb)
+                    .filter(|_| table.server.is_mariadb())
                     .unwrap_or_else(|| next_name("_chk_", &mut taken.iter()));
                 taken.push(check.name.clone());
             }

@@ -78,7 +78,7 @@ pub fn differences(expected: &TableDefinition, found: &TableDefinition) -> Vec<D
         (
             TablePart::Column,
             column.name.clone(),
-            format!("column {}", stated.sql(&found.collation, found.family)),
+            format!("column {}", stated.sql(&found.collation, found.server.family)),
         )
     };
     let by_name = |own: &ColumnDefinition, others: &[ColumnDefinition]| {

@@ -9,7 +9,7 @@ use super::expression::Expression;
 use super::options::Options;
 use super::server::{Family, ServerVersion};
 use super::{Result, Unsupported, unsupported};
-use crate::core::sql::name::{has_name, is_same_name, quoted};
+use crate::core::sql::name::{is_same_name, quoted};
 
 pub const PRIMARY: &str = "PRIMARY";
 
@@ -340,7 +340,7 @@ impl KeyPart {
 pub(super) fn add_indexes(
     indexes: &mut Vec<Index>,
     added: Vec<Index>,
-    present: &[String],
+    present: &[Index],
     server: ServerVersion,
 ) -> Result<Vec<String>> {
     let mut replaced = Vec::new();
@@ -353,11 +353,13 @@ pub(super) fn add_indexes(
             .iter_mut()
             .filter(|old| old.origin == IndexOrigin::Unknown && index.replaces(old, server))
         {
-            if present.is_empty() {
+            // If the source lacks the new index, a later statement has dropped it, or has given the name to another table.
+            if !present.iter().any(|own| own.parts == index.parts) {
                 return unsupported(format!("an index that may replace the index {:?}", old.name));
             }
             let may_take_name = index.name.is_empty() && is_same_name(index.stem(), &old.name);
-            let has_survived = has_name(present, &old.name) && (!may_take_name || has_name(present, &format!("{}_2", old.name)));
+            let is_present = |name: &str| present.iter().any(|own| is_same_name(&own.name, name));
+            let has_survived = is_present(&old.name) && (!may_take_name || is_present(&format!("{}_2", old.name)));
             old.origin = if has_survived {
                 IndexOrigin::User
             } else {

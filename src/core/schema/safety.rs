@@ -31,6 +31,9 @@ const COLLATED: &str = "= <=> <> != < > <= >= in between like nullif lower lcase
 const DETERMINISTIC: &str = "~ unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
      json json_array json_object json_extract json_unquote point interval second minute hour now current_timestamp curdate \
      current_date curtime current_time date_add date_sub time datetime";
+/// Further words that MySQL 5.7 and 8 evaluate alike. They differ in others, such as `REGEXP` and the bit operators on strings.
+const STABLE_IN_MYSQL: &str = "/ substring_index locate instr isnull date_format dayofweek dayofyear weekday week yearweek quarter datediff \
+     timestampdiff unix_timestamp from_unixtime json_length json_contains json_type st_x st_y inet_aton inet6_aton";
 
 /// How the source and the target carry out a change.
 #[derive(Clone, Copy, Debug)]
@@ -79,8 +82,9 @@ pub fn row_risk(change: TableChange<'_>, circumstances: Circumstances<'_>) -> Op
 /// Returns the generated columns that `target` is not known to compute as the source does. Their values must come from the source.
 pub fn unportable_columns(table: &TableDefinition, target: ServerVersion) -> Vec<String> {
     let is_unportable = |column: &&ColumnDefinition| {
+        let is_misplaced = table.server.is_mariadb() && !target.is_mariadb() && reads_later_expression(table, column);
         let generated = column.generated.as_ref();
-        generated.is_some_and(|generated| may_differ(&generated.expression, Some(column), table, target))
+        generated.is_some_and(|generated| is_misplaced || may_differ(&generated.expression, Some(column), table, target))
     };
     table
         .columns
@@ -90,11 +94,20 @@ pub fn unportable_columns(table: &TableDefinition, target: ServerVersion) -> Vec
         .collect()
 }
 
-/// Returns the generated columns that `target` computes, although it is not known to give the values of `source`. They stay
+/// Whether a column is computed from a later column that has an expression too. Only MariaDB allows that.
+fn reads_later_expression(table: &TableDefinition, column: &ColumnDefinition) -> bool {
+    let operands: Vec<&str> = column.expressions().flat_map(Expression::columns).collect();
+    let mut later = table.columns.iter().skip_while(|other| *other != column).skip(1);
+    let is_computed =
+        |other: &ColumnDefinition| other.generated.is_some() || matches!(other.default, Some(ColumnDefault::Expression(_)));
+    later.any(|other| operands.contains(&other.name.as_str()) && is_computed(other))
+}
+
+/// Returns the generated columns that `target` computes, although it is not known to give the source's values. They stay
 /// generated, so that a table keeps its behavior when it moves to another release series of the same family.
-pub fn doubtful_columns(table: &TableDefinition, source: ServerVersion, target: ServerVersion) -> Vec<&ColumnDefinition> {
+pub fn doubtful_columns(table: &TableDefinition, target: ServerVersion) -> Vec<&ColumnDefinition> {
     let is_doubtful = |column: &&ColumnDefinition| {
-        let generated = column.generated.as_ref().filter(|_| !source.is_like(target));
+        let generated = column.generated.as_ref().filter(|_| !table.server.is_like(target));
         generated.is_some_and(|generated| !is_portable(&generated.expression, Some(column), table, target))
     };
     table.columns.iter().filter(is_doubtful).collect()
@@ -105,15 +118,30 @@ pub fn is_doubtful_check(check: &Expression, table: &TableDefinition, target: Se
     table.is_zoned(check) || may_differ(check, None, table, target)
 }
 
-/// Whether `target` may give an expression of the table another value. Within a family, only a translated collation causes that.
+/// Whether `target` may give an expression of the table another value.
 fn may_differ(
     expression: &Expression,
     result: Option<&ColumnDefinition>,
     table: &TableDefinition,
     target: ServerVersion,
 ) -> bool {
-    let is_native = table.family == target.family && keeps_collations(expression, table, target);
+    let is_stable = table.server.is_like(target) || target.is_mariadb() || is_stable_in_mysql(expression);
+    let is_native = table.server.family == target.family && is_stable && keeps_collations(expression, table, target);
     !is_native && !is_portable(expression, result, table, target)
+}
+
+/// Whether MySQL 5.7 and 8 evaluate the expression alike.
+fn is_stable_in_mysql(expression: &Expression) -> bool {
+    has_ascii_literals(expression)
+        && expression.uses_only(&[LOGICAL, ARITHMETIC, TEXTUAL, COLLATED, DETERMINISTIC, STABLE_IN_MYSQL])
+}
+
+/// MySQL 5.7 can truncate any other literal of a generated column whenever it alters the table.
+fn has_ascii_literals(expression: &Expression) -> bool {
+    expression.terms().all(|term| match term {
+        Term::Value(_, literal) => literal.bytes().is_none_or(<[u8]>::is_ascii),
+        _ => true,
+    })
 }
 
 /// Whether `target` has the collations of the expression's columns.
@@ -249,7 +277,8 @@ impl Judge<'_> {
             (Some(mut old), Some(new)) => {
                 old.expression
                     .rename_columns(&|name| Some(self.change.intent.new_column_name(name).to_owned()));
-                has_same_type && expression_likeness(&old.expression, &new.expression) == Likeness::Same
+                let is_intact = self.on.session.server.is_after_mysql_5_7() || has_ascii_literals(&new.expression);
+                has_same_type && is_intact && expression_likeness(&old.expression, &new.expression) == Likeness::Same
             }
             (None, None) => has_same_type && (column.is_nullable || !old.is_nullable),
             _ => false,

@@ -14,7 +14,7 @@ use super::expression::Expression;
 use super::index::{Index, IndexKind, IndexOrigin, KeyValue};
 use super::options::Options;
 use super::partition::Partitioning;
-use super::server::{Family, ServerVersion};
+use super::server::ServerVersion;
 use super::session::DdlSession;
 use super::{Result, unsupported};
 use crate::core::sql::name::{TableName, has_name, is_same_name, quoted};
@@ -29,8 +29,8 @@ pub(super) const INNODB: &str = "InnoDB";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TableDefinition {
-    /// The family whose functions and implicit rules the definition uses.
-    pub family: Family,
+    /// The server whose functions and implicit rules the definition uses.
+    pub server: ServerVersion,
     pub columns: Vec<ColumnDefinition>,
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
@@ -56,9 +56,9 @@ pub struct StatementContext<'a> {
     pub table: &'a TableName,
     /// The default collation of the table's schema.
     pub schema_collation: &'a SqlCollation,
-    /// The indexes that the table has on the source now, possibly after later statements. Needed only if an index has
+    /// The indexes of the table that has this name on the source now, possibly after later statements. Needed only if an index has
     /// `IndexOrigin::Unknown`.
-    pub current_indexes: &'a [String],
+    pub current_indexes: &'a [Index],
 }
 
 impl From<TableDefinition> for String {
@@ -71,8 +71,13 @@ impl From<TableDefinition> for String {
             IndexOrigin::ForeignKey => " IMPLICIT",
             IndexOrigin::Unknown => " POSSIBLY IMPLICIT",
         };
-        let family = if table.family == Family::MariaDb { " MARIADB" } else { "" };
-        format!("CREATE{family} TABLE `t` {}", table.body_sql("", origin))
+        let family = if table.server.is_mariadb() { " MARIADB" } else { "" };
+        let version = if table.server == ServerVersion::default() {
+            String::new()
+        } else {
+            format!(" VERSION {}", table.server.number)
+        };
+        format!("CREATE{family}{version} TABLE `t` {}", table.body_sql("", origin))
     }
 }
 
@@ -114,13 +119,13 @@ impl TableDefinition {
         AlterClauses::create(&mut cursor, context)
     }
 
-    /// Like `parse`, for the text that a server of this family has just printed.
+    /// Like `parse`, for the text that `server` has just printed.
     ///
     /// # Errors
     /// Same as `parse`.
-    pub fn from_server(text: &str, schema: &str, family: Family) -> Result<Self> {
+    pub fn from_server(text: &str, schema: &str, server: ServerVersion) -> Result<Self> {
         let mut table = Self::parse(text, schema)?;
-        table.family = family;
+        table.server = server;
         for index in table.indexes.iter_mut().filter(|index| index.kind == IndexKind::Plain) {
             let is_for = |key: &ForeignKey| index.parts == Index::on(IndexKind::Plain, &key.columns).parts;
             if table.foreign_keys.iter().any(is_for) {
@@ -145,7 +150,7 @@ impl TableDefinition {
             counter: None,
             ..self.clone()
         };
-        for (number, check) in (1..).zip(&mut table.checks).filter(|_| self.family == Family::MySql) {
+        for (number, check) in (1..).zip(&mut table.checks).filter(|_| !self.server.is_mariadb()) {
             check.name = format!("{name}_chk_{number}");
         }
         table
@@ -179,7 +184,7 @@ impl TableDefinition {
     pub fn row_key(&self) -> Option<&Index> {
         let is_required = |name: &&str| self.column(name).is_some_and(|column| !column.is_nullable);
         let is_usable = |index: &&Index| {
-            let is_ordered = self.family == Family::MySql || !index.is_hash();
+            let is_ordered = !self.server.is_mariadb() || !index.is_hash();
             index.is_unique()
                 && !index.is_invisible
                 && is_ordered
@@ -292,7 +297,7 @@ impl TableDefinition {
     /// Renames the constraints whose names the server derived from the table's name, as it does when it renames the table.
     pub fn rename_constraints(&mut self, from: &str, to: &str) {
         let keys = self.foreign_keys.iter_mut().map(|key| (&mut key.name, "_ibfk_"));
-        let checks = self.checks.iter_mut().filter(|_| self.family == Family::MySql);
+        let checks = self.checks.iter_mut().filter(|_| !self.server.is_mariadb());
         for (name, infix) in keys.chain(checks.map(|check| (&mut check.name, "_chk_"))) {
             if let Some(suffix) = name.strip_prefix(from).filter(|suffix| suffix.starts_with(infix)) {
                 *name = format!("{to}{suffix}");
@@ -401,7 +406,7 @@ impl TableDefinition {
     pub fn show(&self, name: &TableName) -> String {
         let mut shown = self.clone();
         for column in &mut shown.columns {
-            if self.family == Family::MySql && column.data_type == DataType::Geometry("geometrycollection") {
+            if !self.server.is_mariadb() && column.data_type == DataType::Geometry("geometrycollection") {
                 column.data_type = DataType::Geometry("geomcollection");
             }
         }
@@ -416,10 +421,14 @@ impl TableDefinition {
         let mut lines: Vec<String> = self
             .columns
             .iter()
-            .map(|column| column.sql(&self.collation, self.family))
+            .map(|column| column.sql(&self.collation, self.server.family))
             .collect();
         lines.extend(self.period.iter().map(Period::sql));
-        lines.extend(self.indexes.iter().map(|index| index.sql(self.family) + index_suffix(index)));
+        lines.extend(
+            self.indexes
+                .iter()
+                .map(|index| index.sql(self.server.family) + index_suffix(index)),
+        );
         lines.extend(self.foreign_keys.iter().map(|key| key.sql(schema)));
         lines.extend(self.checks.iter().map(CheckConstraint::sql));
         format!(

@@ -102,6 +102,16 @@ fn generated_columns_cross_families_only_with_listed_functions() {
 }
 
 #[test]
+fn generated_columns_cross_from_mysql_5_7_only_with_listed_functions_and_ascii_literals() {
+    for column in ["INT AS (s REGEXP 'a')", "TEXT AS (CONCAT(s, 'é'))", "TEXT AS (b & b)"] {
+        let table = create(MYSQL_5_7, &format!("s VARCHAR(9), b BINARY(2), g {column} STORED")).unwrap();
+        let stored = TableDefinition::try_from(String::from(table)).unwrap();
+        assert_eq!(unportable_columns(&stored, MYSQL), ["g"], "{column}");
+        assert!(unportable_columns(&stored, MYSQL_5_7).is_empty());
+    }
+}
+
+#[test]
 fn expressions_are_compared_by_meaning() {
     use Discrepancy::{Changed, Undecided};
     for (own, other, expected) in [

@@ -41,7 +41,7 @@ pub fn for_target(table: &TableDefinition, name: &str, target: ServerVersion) ->
         missing: Vec::new(),
     };
     let mut own = TableDefinition {
-        family: target.family,
+        server: target,
         engine: None,
         collation: table.collation.nearest_on(target),
         ..table.clone()
@@ -112,7 +112,7 @@ impl Translator<'_> {
             _ => {}
         }
         let is_blob_literal = column.data_type.is_blob() && column.literal_default().is_some();
-        if self.source.family != target.family || is_blob_literal || !target.has_default_expressions() {
+        if self.source.server.family != target.family || is_blob_literal || !target.has_default_expressions() {
             self.default(column);
         }
         if !target.is_mysql_at_least(80_000) && column.srid.take().is_some() {
@@ -173,11 +173,11 @@ impl Translator<'_> {
             .iter_mut()
             .for_each(|part| part.is_descending &= target.has_descending_indexes());
         if index.is_hash()
-            && (self.source.family != target.family || !self.source.is_innodb() || target.is_mysql_at_least(80_000))
+            && (self.source.server.family != target.family || !self.source.is_innodb() || target.is_mysql_at_least(80_000))
         {
             index.options.remove("USING");
         }
-        if self.source.family != target.family && index.options.get("WITH PARSER").is_some() {
+        if self.source.server.family != target.family && index.options.get("WITH PARSER").is_some() {
             index.options.remove("WITH PARSER");
             self.notes.push(format!("index `{name}` uses the default full-text parser"));
         }
@@ -186,7 +186,7 @@ impl Translator<'_> {
             self.notes.push(format!("index `{name}` is visible"));
         }
         let is_too_long =
-            index.is_unique() && self.source.family == Family::MariaDb && index.is_too_long(&self.source.columns, KEY_BYTES_MAX);
+            index.is_unique() && self.source.server.is_mariadb() && index.is_too_long(&self.source.columns, KEY_BYTES_MAX);
         let is_generated = |name| self.source.column(name).is_some_and(|column| column.generated.is_some());
         if index.kind == IndexKind::Vector && !target.is_mariadb_at_least(110_700) {
             self.notes.push(format!("the vector index `{name}` is left out"));
@@ -210,7 +210,7 @@ impl Translator<'_> {
         let in_schema = |suffix: &str| check_name(name, suffix);
         for check in &mut table.checks {
             let is_numbered = |suffix: &&str| suffix.parse::<u32>().is_ok();
-            let renamed = match (self.source.family, self.target.family) {
+            let renamed = match (self.source.server.family, self.target.family) {
                 (Family::MariaDb, Family::MySql) => check.name.strip_prefix("CONSTRAINT_").filter(is_numbered).map(in_schema),
                 (Family::MySql, Family::MariaDb) => check
                     .name

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::core::schema::data_type::DataType as T;
-use crate::core::schema::server::Family;
 use crate::core::table::schema::TableSchema;
 
 /// Whether this is a generated column that is ordinary on the target, and whose value the source can compute again.
 pub(crate) fn is_computable(table: &TableSchema, at: usize) -> bool {
     let column = &table.columns[at];
-    let is_wanted = table.definition.family == Family::MariaDb && column.is_generated && table.is_plain(&column.name);
+    let is_wanted = table.definition.server.is_mariadb() && column.is_generated && table.is_plain(&column.name);
     let is_supported = |own: &T| {
         matches!(
             own,

@@ -14,7 +14,6 @@ use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::data_type::{DataType, Sign};
 use crate::core::schema::literal::Literal;
-use crate::core::schema::server::Family;
 pub use crate::core::sql::name::TableName;
 use crate::core::table::mapping::TableMap;
 
@@ -197,7 +196,7 @@ impl Column {
     /// Returns the columns of a table. MariaDB stores and logs a VECTOR as a VARBINARY.
     pub fn all(table: &TableDefinition) -> Vec<Self> {
         let column = |column: &ColumnDefinition| match column.data_type {
-            DataType::Vector(length) if table.family == Family::MariaDb => Self {
+            DataType::Vector(length) if table.server.is_mariadb() => Self {
                 kind: ColumnKind::VarBinary {
                     bytes_max: length.saturating_mul(4),
                 },

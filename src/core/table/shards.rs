@@ -105,7 +105,7 @@ impl<'a> ShardMerger<'a> {
             if is_last {
                 self.merged.intent.dropped_columns.push(table.columns.remove(at).name);
             } else {
-                table.columns[at] = table.columns[at].omissible(table.family);
+                table.columns[at] = table.columns[at].omissible(table.server.family);
                 self.merged.retired_columns.push(old.name.clone());
             }
         }
@@ -132,7 +132,7 @@ impl<'a> ShardMerger<'a> {
         let own = if is_everywhere {
             column.clone()
         } else {
-            column.omissible(self.shard.target.family)
+            column.omissible(self.shard.target.server.family)
         };
         let Some(at) = self.position(name) else {
             self.merged.definition.columns.push(own);
@@ -175,7 +175,7 @@ impl<'a> ShardMerger<'a> {
     }
 
     fn describe(&self, column: &ColumnDefinition) -> String {
-        column.attributes_sql(&self.shard.target.collation, self.shard.target.family)
+        column.attributes_sql(&self.shard.target.collation, self.shard.target.server.family)
     }
 
     fn contradiction(&self, name: &str, action: &str) -> ShardConflict {

@@ -75,7 +75,7 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         };
         list.push(difference.text);
     }
-    let computed = doubtful_columns(&mapped, source.server, target.server)
+    let computed = doubtful_columns(&mapped, target.server)
         .into_iter()
         .filter(|column| !column.is_stored());
     found

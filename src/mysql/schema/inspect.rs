@@ -92,7 +92,7 @@ async fn read_definition(session: &mut Session, name: &TableName) -> Result<Tabl
     let mut row: mysql_async::Row = session.first(sql).await?.ok_or_else(|| missing(name))?;
     let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
     let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;
-    let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server().family);
+    let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server());
     let mut table = parsed.map_err(|reason| Error::Unsuitable {
         object: format!("table {name}"),
         found: Redactable::sensitive(format!("a definition with {reason}")),
@@ -187,15 +187,6 @@ pub async fn required_columns(session: &mut Session, name: &TableName) -> Result
 /// Lets the session see generated invisible primary keys.
 pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error> {
     set_if_supported(session, SHOW_HIDDEN_KEYS).await
-}
-
-/// The names of a table's indexes; none when there is no such table.
-pub async fn index_names(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
-    let sql = format!(
-        "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS WHERE {}",
-        tables_condition(std::slice::from_ref(name))
-    );
-    session.rows(sql).await
 }
 
 async fn set_if_supported(session: &mut Session, statement: &str) -> Result<(), Error> {

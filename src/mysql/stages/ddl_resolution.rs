@@ -10,6 +10,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::compare::is_unchanged;
 use crate::core::schema::cursor::Cursor;
 use crate::core::schema::index::{IndexOrigin, PRIMARY};
 use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
@@ -66,7 +67,8 @@ impl<'a> DdlResolver<'a> {
             Ok(table) => self.finish(ddl, table),
             Err(reason) => {
                 warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be copied again");
-                copy_instead(ddl);
+                let children: Vec<_> = self.endangered_tables(ddl, &name).filter(|table| *table != name).collect();
+                copy_instead(ddl, &children);
                 ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await
             }
         }
@@ -74,6 +76,28 @@ impl<'a> DdlResolver<'a> {
 
     fn known(&self, name: &TableName) -> Option<&'a TableSchema> {
         self.tables.iter().find(|table| table.name == *name)
+    }
+
+    /// Returns the tables whose foreign keys may be lost, or left with the old name of their parent, if the statement rebuilds the
+    /// table `name`. MariaDB and MySQL 5.7 do that if they copy and rename a table in one statement.
+    fn endangered_tables(&self, ddl: &Ddl, name: &TableName) -> impl Iterator<Item = TableName> {
+        let is_affected = move |table: &&TableSchema| {
+            let mut keys = table.definition.foreign_keys.iter();
+            may_lose_foreign_keys(ddl) && keys.any(|key| table.name == *name || key.parent == *name)
+        };
+        self.tables.iter().filter(is_affected).map(|table| table.name.clone())
+    }
+
+    /// Returns why the definition that the model computed for `name` may not be the source's; `None` if it is.
+    fn doubt(&self, ddl: &Ddl, name: &TableName, after: &TableDefinition) -> Option<&'static str> {
+        let mut labels = after.columns.iter().flat_map(|column| column.data_type.labels());
+        // The server itself prints the statement for CREATE TABLE … SELECT, with `?` in place of a four-byte character.
+        if ddl.has_rows() && labels.any(|label| label.text().contains('?')) {
+            return Some("a label that the server may have printed incompletely");
+        }
+        let is_altered = ddl.intent != ChangeIntent::default() || !is_unchanged(&self.known(name)?.definition, after);
+        let has_keys = !after.foreign_keys.is_empty() || self.endangered_tables(ddl, name).next().is_some();
+        (may_lose_foreign_keys(ddl) && is_altered && has_keys).then_some("foreign keys of a table that is altered and renamed")
     }
 
     /// Returns the table that the step defines, and how; `None` if the step defines no table.
@@ -112,17 +136,19 @@ impl<'a> DdlResolver<'a> {
                 return Ok(Err(Unsupported("the name utf8 for utf8mb4".into())));
             }
         }
-        let current_indexes = match derivation {
-            Derivation::Alter(before)
-                if before
-                    .definition
-                    .indexes
-                    .iter()
-                    .any(|index| index.origin == IndexOrigin::Unknown) =>
-            {
-                inspect::index_names(session, name).await?
-            }
-            _ => Vec::new(),
+        let has_unknown_origin = |table: &TableSchema| {
+            table
+                .definition
+                .indexes
+                .iter()
+                .any(|index| index.origin == IndexOrigin::Unknown)
+        };
+        let current = match derivation {
+            Derivation::Alter(before) if has_unknown_origin(before) => match inspect::definition(session, name).await {
+                Err(Error::Unsuitable { .. }) => None,
+                found => found?,
+            },
+            _ => None,
         };
         // The collation is unknown only if the schema is gone from the source, and so are its tables.
         let collation = ddl
@@ -134,7 +160,7 @@ impl<'a> DdlResolver<'a> {
             session: &ddl.session,
             table: name,
             schema_collation: &collation.unwrap_or_default(),
-            current_indexes: &current_indexes,
+            current_indexes: &current.unwrap_or_default().indexes,
         };
         let (old, applied) = match derivation {
             Derivation::Create => (
@@ -157,12 +183,16 @@ impl<'a> DdlResolver<'a> {
                 return Ok(Err(reason));
             }
         }
+        ddl.intent = intent;
+        if let Some(reason) = self.doubt(ddl, name, &definition) {
+            return Ok(Err(Unsupported(reason.into())));
+        }
         let mut table = TableSchema::defined(name.clone(), definition);
         if session.flavor().has_usable_minimal_images() {
             table.defaults = Some(defaults::of_statement(session, &table).await?);
-            old.into_iter().for_each(|old| keep_float_defaults(old, &mut table, &intent));
+            old.into_iter()
+                .for_each(|old| keep_float_defaults(old, &mut table, &ddl.intent));
         }
-        ddl.intent = intent;
         Ok(Ok(table))
     }
 
@@ -220,8 +250,15 @@ fn keep_float_defaults(old: &TableSchema, new: &mut TableSchema, intent: &Change
     }
 }
 
-/// Replaces the step that creates or alters a table with one that looks the table up on the source.
-fn copy_instead(ddl: &mut Ddl) {
+fn may_lose_foreign_keys(ddl: &Ddl) -> bool {
+    !ddl.session.server.is_mysql_at_least(80_000)
+        && matches!(ddl.steps[..], [DdlStep::Execute { .. }, DdlStep::Rename { .. }, ..])
+}
+
+/// Replaces the step that creates or alters a table with one that looks the table up on the source. If the statement also renames
+/// the table, `children` are looked up too.
+fn copy_instead(ddl: &mut Ddl, children: &[TableName]) {
+    ddl.intent = ChangeIntent::default();
     let replace = |table: &TableName| DdlStep::Replace {
         table: table.clone(),
         by: None,
@@ -233,6 +270,7 @@ fn copy_instead(ddl: &mut Ddl) {
             let stays = moved.iter().any(|(_, to)| to.is_some());
             ddl.steps = vec![ddl.steps[1].clone()];
             ddl.steps.extend(stays.then(|| replace(&reshape::name_after(table, pairs))));
+            ddl.steps.extend(children.iter().map(replace));
             ddl.steps.extend_from_slice(rest);
         }
         steps => {

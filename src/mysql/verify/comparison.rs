@@ -544,6 +544,9 @@ impl<'a> TableComparison<'a> {
 
     /// Queries both sides until each suspected difference in a row or bucket is confirmed or dismissed.
     async fn confirm_differences(&mut self, ranges: Vec<RowsRequest>) -> Result<Vec<RowDifference>, FlowError> {
+        if ranges.is_empty() {
+            return Ok(Vec::new());
+        }
         let source = self.query_all(ranges.clone()).await?;
         self.await_applied(&executed(&source)).await?;
         let mut suspects = Suspects::default();

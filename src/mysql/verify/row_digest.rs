@@ -470,8 +470,8 @@ fn is_text(column: &Column) -> bool {
 fn value_text(column: &Column, flavor: Flavor, ignores_zero_fractions: bool) -> String {
     let name = quote::identifier(&column.name);
     match column.kind {
-        // Convert to DOUBLE, because a FLOAT is printed with only six digits.
-        ColumnKind::Float => format!("{name} + 0e0"),
+        // A point holds the exact bits, whereas servers print a number in different notations. The addition turns -0 into 0.
+        ColumnKind::Float | ColumnKind::Double => format!("ST_AsBinary(POINT({name} + 0e0, 0))"),
         ColumnKind::Bit { .. } => format!("{name} + 0"),
         // Digest both the number, which is replicated, and the label, which applications read.
         ColumnKind::Enum { .. } | ColumnKind::Set { .. } => format!("{}, CRC32({name})", select_expression(column, flavor)),

@@ -166,7 +166,7 @@ impl Sandbox {
     }
 
     fn parse(&self, printed: &str) -> Result<TableDefinition, Finding> {
-        TableDefinition::from_server(printed, &self.schema, self.server.family).map_err(refusal)
+        TableDefinition::from_server(printed, &self.schema, self.server).map_err(refusal)
     }
 
     /// Returns the settings that the binary log would record.
@@ -394,13 +394,12 @@ fn details(source: &TableDefinition, server: ServerVersion) -> String {
 
 /// Replaces the server's definition in `step` with the model's, unless that is wrong.
 fn check_statement(sql: &str, session: &DdlSession, before: Option<TableDefinition>, step: &mut Step) -> Result<(), Finding> {
-    let current_indexes: Vec<String> = step.after.indexes.iter().map(|index| index.name.clone()).collect();
     let context = StatementContext {
         text: sql.as_bytes(),
         session,
         table: &step.name,
         schema_collation: &SqlCollation::named(SCHEMA_COLLATION).unwrap(),
-        current_indexes: &current_indexes,
+        current_indexes: &step.after.indexes,
     };
     let (after, intent) = match &before {
         Some(before) => before.alter(context).map_err(refusal)?,

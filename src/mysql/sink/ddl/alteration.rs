@@ -336,9 +336,9 @@ impl TargetChange {
         let name = before.target_name().clone();
         let source = &at.ddl.session;
         let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server);
-        // A definition that an earlier version stored does not say which family it comes from.
+        // A definition that an earlier version stored does not say which server it comes from.
         let mut old = before.clone();
-        old.definition_mut().family = after.definition.family;
+        old.definition_mut().server = after.definition.server;
         let mut change = Self {
             current: inspect::definition(session, &name).await?.unwrap_or_default(),
             name,

@@ -115,6 +115,13 @@ impl DdlContext {
             computed.retain(|old| !before.is_plain(old) && !has_name(&self.ddl.intent.dropped_columns, old));
             let is_computed = |name: &String| computed.iter().any(|old| self.ddl.intent.new_column_name(old) == name);
             table.state.plain_columns.retain(|name| !is_computed(name));
+            // An ordinary column stays so until the table is copied again, because the target might compute other values for it.
+            for old in &before.state.plain_columns {
+                let column = table.definition.column(self.ddl.intent.new_column_name(old));
+                if let Some(column) = column.filter(|column| column.generated.is_some() && !table.is_plain(&column.name)) {
+                    table.state.plain_columns.push(column.name.clone());
+                }
+            }
         }
         table.schema_collation = self.ddl.schema_collation.clone().or_else(|| before?.schema_collation.clone());
         for cascade in &mut table.cascades {

@@ -199,7 +199,9 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
     let definition = create::translated(&table, session.flavor().server());
     let missing = plain_indexes(&definition).filter(|index| is_missing(&index.name));
-    let mut clauses: Vec<String> = missing.map(|index| format!("ADD {}", index.sql(definition.family))).collect();
+    let mut clauses: Vec<String> = missing
+        .map(|index| format!("ADD {}", index.sql(definition.server.family)))
+        .collect();
     if !clauses.is_empty() {
         clauses.extend((!is_exclusive).then(|| "LOCK = NONE".to_owned()));
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), clauses.join(", "));

@@ -411,7 +411,7 @@ fn warn_generated_columns(table: &TableSchema, at: &DdlContext) {
         warn!(table = %table.target_name(), column, "a generated column is an ordinary column on the target, which the job fills (PEER2050)");
     }
     let table = table.on_target();
-    for column in doubtful_columns(&table.definition, at.ddl.session.server, at.server) {
+    for column in doubtful_columns(&table.definition, at.server) {
         warn!(table = %table.name, column = %column.name, "the target may compute other values for a generated column (PEER2050)");
     }
     for column in table.definition.zoned_columns() {

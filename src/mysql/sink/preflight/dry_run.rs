@@ -21,7 +21,6 @@ use crate::core::sql::name::is_same_name;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::suggested_fix;
-use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::grant;
 use crate::mysql::preflight::source_tables::list;
@@ -231,7 +230,6 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
 fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Finding> {
     let mut changes = Vec::new();
     let mut collations = BTreeSet::new();
-    let from = Flavor::new(&source.server.version)?.server();
     for (name, definition) in source
         .tables
         .iter()
@@ -241,7 +239,7 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
         let generated = definition.columns.iter().filter_map(|column| {
             let effect = if plain.contains(&column.name) && !present.contains(name) {
                 "is an ordinary column, which the job fills"
-            } else if doubtful_columns(definition, from, server).contains(&column) {
+            } else if doubtful_columns(definition, server).contains(&column) {
                 "may get other values than on the source"
             } else {
                 return None;

@@ -264,6 +264,17 @@ impl RowEvents {
     ) -> Result<Vec<CheckedStatement>, Error> {
         let mut packing = EventPacker::new(self, limits);
         for change in changes {
+            // Only events are written in the source's time zone. If SQL must find the old row, an event inserts the new one.
+            if self.zone.is_some()
+                && !self.prefers_event(change, check)
+                && let Change::Update { table, before, after } = change.clone()
+            {
+                let halves = [Change::Delete { table, before }, Change::Insert { table, after }];
+                packing
+                    .end_statement()
+                    .extend(self.in_order(&halves, is_wanted, limits, check)?);
+                continue;
+            }
             let cascades = matches!(change, Change::Cascade(_));
             let columns = if cascades || (is_wanted && self.prefers_event(change, check)) {
                 self.columns_of(change)?

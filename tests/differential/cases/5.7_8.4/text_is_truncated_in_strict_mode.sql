@@ -1,6 +1,0 @@
--- MySQL 5.7 accepts this statement, and 8.4 does not.
-CREATE TABLE t (id INT PRIMARY KEY, c TEXT);
-INSERT INTO t VALUES (1,REPEAT('a',300));
-@submit
-@sync
-ALTER TABLE t MODIFY c TINYTEXT;

@@ -1,7 +1,0 @@
-ALTER DATABASE {a} COLLATE utf8mb4_general_ci;
-CREATE TABLE copied (id INT PRIMARY KEY, b BINARY(3) DEFAULT 'abc', v VARBINARY(9) NOT NULL DEFAULT '', p BINARY(4) DEFAULT 'a');
-INSERT INTO copied (id) VALUES (1), (2);
-@submit
-@sync
-CREATE TABLE streamed (id INT PRIMARY KEY, b BINARY(3) DEFAULT 'abc', v VARBINARY(9) NOT NULL DEFAULT '', p BINARY(4) DEFAULT 'a');
-INSERT INTO streamed (id) VALUES (1), (2);

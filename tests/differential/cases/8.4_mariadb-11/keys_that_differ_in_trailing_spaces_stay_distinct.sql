@@ -1,6 +1,0 @@
-CREATE TABLE copied (id INT PRIMARY KEY, k VARCHAR(9), UNIQUE (k)) CHARSET utf8mb4;
-INSERT INTO copied VALUES (1, 'x'), (2, 'x ');
-@submit
-@sync
-CREATE TABLE streamed (id INT PRIMARY KEY, k VARCHAR(9), UNIQUE (k)) CHARSET utf8mb4;
-INSERT INTO streamed VALUES (1, 'x'), (2, 'x ');

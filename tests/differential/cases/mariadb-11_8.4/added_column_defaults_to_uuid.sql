@@ -1,6 +1,0 @@
-CREATE TABLE t (id INT PRIMARY KEY, a INT);
-INSERT INTO t VALUES (1, 1), (2, 2), (3, 3);
-@submit
-@sync
-ALTER TABLE t ADD u UUID DEFAULT UUID();
-INSERT INTO t (id) VALUES (9);

@@ -1,7 +1,0 @@
-CREATE TABLE t (id INT PRIMARY KEY, a INT);
-INSERT INTO t VALUES (1, 1), (2, 2), (3, 3);
-@submit
-@sync
-UPDATE t SET a = 1;
-ALTER IGNORE TABLE t ADD UNIQUE (a);
-INSERT INTO t (id) VALUES (9);

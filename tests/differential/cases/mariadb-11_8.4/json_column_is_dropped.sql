@@ -1,6 +1,0 @@
-CREATE TABLE t (id INT PRIMARY KEY, j JSON);
-INSERT INTO t VALUES (1, '{"b": true}'), (2, '{"b": 1.50}');
-@submit
-@sync
-ALTER TABLE t DROP j;
-INSERT INTO t (id) VALUES (9);

@@ -1,0 +1,7 @@
+@servers 5.7 8.4
+CREATE TABLE t (id INT PRIMARY KEY, a INT);
+INSERT INTO t VALUES (1, 1), (2, 2), (3, 3);
+@submit
+@sync
+ALTER TABLE t ADD s VARCHAR(9) CHARSET utf8mb4 AS (CAST(id AS CHAR CHARSET utf8mb4)) STORED;
+INSERT INTO t (id) VALUES (9);

@@ -1,0 +1,9 @@
+@servers 5.7 8.4
+@servers 8.4 mariadb-11
+@servers mariadb-11 8.4
+CREATE TABLE copied (id INT PRIMARY KEY, a INT COMMENT 'x) STORED', b INT COMMENT ' DEFAULT (', c INT COMMENT 'REFERENCES p (id)', g INT AS (a + 1) VIRTUAL COMMENT ') STORED') COMMENT 'PARTITION BY x';
+INSERT INTO copied (id) VALUES (1), (2);
+@submit
+@sync
+CREATE TABLE streamed (id INT PRIMARY KEY, a INT COMMENT 'x) STORED', b INT COMMENT ' DEFAULT (', c INT COMMENT 'REFERENCES p (id)', g INT AS (a + 1) VIRTUAL COMMENT ') STORED') COMMENT 'PARTITION BY x';
+INSERT INTO streamed (id) VALUES (1), (2);

@@ -1,0 +1,7 @@
+@servers mariadb-11 8.4
+-- The families convert these operands differently.
+CREATE TABLE t (id INT PRIMARY KEY, a INT, s VARCHAR(20), d DATE);
+INSERT INTO t VALUES (1,1,'ab','2021-01-03');
+@submit
+@sync
+ALTER TABLE t ADD c1 VARCHAR(40) DEFAULT (GREATEST(d, '2021-1-4')), ADD c2 VARCHAR(40) DEFAULT (CONCAT(a,'0000000000000000') + 0), ADD c3 VARCHAR(40) DEFAULT (IFNULL(d, 0)), ADD c4 VARCHAR(40) DEFAULT (LEAST(CONCAT(a,'0'), 9)), ADD c5 VARCHAR(40) DEFAULT (HEX(CONCAT(a,'.5') + 1));

@@ -1,0 +1,6 @@
+@servers 8.4 mariadb-11
+CREATE TABLE t (k VARCHAR(9) PRIMARY KEY) CHARSET latin1;
+@submit
+@sync
+ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4;
+INSERT INTO t VALUES ('🍣'), ('🍺');

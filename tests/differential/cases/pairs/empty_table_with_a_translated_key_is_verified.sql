@@ -1,0 +1,2 @@
+@servers 8.4 5.7
+CREATE TABLE t (k VARCHAR(20) PRIMARY KEY) CHARSET utf8mb4;

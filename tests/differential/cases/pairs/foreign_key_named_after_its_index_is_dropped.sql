@@ -1,0 +1,7 @@
+@servers mariadb-11 8.4
+CREATE TABLE p (id INT PRIMARY KEY);
+@submit
+@sync
+CREATE TABLE c (id INT PRIMARY KEY, p INT, FOREIGN KEY to_p (p) REFERENCES p (id));
+ALTER TABLE c DROP FOREIGN KEY to_p;
+INSERT INTO c VALUES (1, 7);

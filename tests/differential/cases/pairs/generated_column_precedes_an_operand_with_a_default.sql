@@ -1,0 +1,7 @@
+@servers mariadb-10.11 8.4
+CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(20) DEFAULT CONCAT('a', 'b'));
+INSERT INTO t (id) VALUES (1);
+@submit
+@sync
+ALTER TABLE t ADD g VARCHAR(90) AS (CONCAT(s, 'x')) PERSISTENT AFTER id;
+INSERT INTO t (id) VALUES (2);

@@ -1,0 +1,7 @@
+@servers 5.7 8.4
+SET sql_mode = '';
+CREATE TABLE t (id INT PRIMARY KEY, c DATETIME);
+INSERT INTO t VALUES (1, NULL), (2, '2025-01-01');
+@submit
+@sync
+ALTER TABLE t MODIFY c DATETIME NOT NULL;

@@ -1,0 +1,10 @@
+@servers 8.0 9.7
+-- A rollback raises the counter only on the source.
+CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, a INT);
+INSERT INTO t (a) VALUES (1),(2);
+@submit
+@sync
+BEGIN;
+INSERT INTO t (a) VALUES (3);
+ROLLBACK;
+ALTER TABLE t MODIFY id INT NOT NULL, ADD n BIGINT NOT NULL AUTO_INCREMENT UNIQUE;

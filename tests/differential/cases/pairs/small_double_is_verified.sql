@@ -1,0 +1,4 @@
+@servers mariadb-10.11 8.4
+@servers 8.4 5.7
+CREATE TABLE t (id INT PRIMARY KEY, d DOUBLE, f FLOAT);
+INSERT INTO t VALUES (1, -1.2345678901234567e-10, 1e-10), (2, -0e0, -0e0), (3, NULL, NULL);

@@ -1,0 +1,7 @@
+@servers mariadb-11 8.4
+CREATE TABLE copied (id INT PRIMARY KEY, a INT, UNIQUE (a) USING HASH);
+INSERT INTO copied (id) VALUES (1), (2);
+@submit
+@sync
+CREATE TABLE streamed (id INT PRIMARY KEY, a INT, UNIQUE (a) USING HASH);
+INSERT INTO streamed (id) VALUES (1), (2);

@@ -1,0 +1,10 @@
+@servers 8.0 9.7
+CREATE TABLE t (id INT PRIMARY KEY, a INT, at TIMESTAMP NULL, g DATE AS (DATE(at)) VIRTUAL COMMENT 'not (x) STORED');
+INSERT INTO t (id, at) VALUES (1, '2024-03-28 01:30:00'), (2, '2024-03-28 02:30:00');
+@submit
+@sync
+SET binlog_row_image = MINIMAL;
+INSERT INTO t (id, at) VALUES (3, '2024-03-03 03:30:00');
+REPLACE INTO t (id, at) VALUES (2, '2024-03-04 03:30:00');
+DELETE FROM t WHERE id = 1;
+UPDATE t SET a = 1;
