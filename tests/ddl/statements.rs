@@ -272,6 +272,32 @@ fn p1_column_that_the_target_already_has_gets_the_source_values() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p1_approval_covers_only_the_question_that_was_asked() {
+    let mut cluster = TestCluster::builder("questions").tables(&["t"]).one_peer().build();
+    cluster.job.sink = "on_ddl = \"pause\"\n".into();
+    cluster.start_job();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'x')"]);
+    await_same(&cluster, &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT DEFAULT 7"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD c CHAR(36) DEFAULT (SOUNDEX(v))"]);
+    let await_error = |code: &str| {
+        let status = cluster.await_status(code, |status| status["failure"]["code"] == code);
+        assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
+        status
+    };
+    await_error("PEER1322");
+    cluster.job_command("resume");
+    let failed = await_error("PEER1318");
+    let gtid = failed["failure"]["gtid"].as_str().unwrap();
+    cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "keep the column"]);
+    cluster.job_command("restart");
+    await_error("PEER1371");
+    cluster.job_command("restart");
+    await_same(&cluster, &["t"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p1_rejected_ddl_is_retried_once_the_cause_is_removed() {
     let cluster = TestCluster::streaming("cleared", &["t", "u"]);
     cluster.on_target(&[

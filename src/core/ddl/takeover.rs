@@ -4,14 +4,29 @@
 //! are compared by hash. Apart from the job, only an operator is expected to change the table, either to fix the cause of a
 //! rejected statement or to apply the change by hand.
 
+/// A reason for which a statement needs an operator's approval. An approval covers only the reasons that the operator was shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum Question {
+    /// `on_ddl` says `pause`.
+    Policy,
+    /// An operator has asked to skip the statement, but later rows depend on it.
+    Skip,
+    /// The target has no equivalent of a feature.
+    Feature,
+    /// The plan may discard data or leave different rows.
+    Plan,
+}
+
 /// The state of the statement in the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
     None,
     /// The job is waiting for an operator's approval; the statement has not run.
     Asked {
-        /// Number of restarts that had been requested when the job began to wait.
+        /// Number of restarts that had been requested when the job asked the latest question.
         restarts: u64,
+        questions: Vec<Question>,
         before: String,
     },
     /// The statement may have run, or may still have been running when the job's owner died.
@@ -28,6 +43,19 @@ impl Attempt {
     /// Whether the journal records the intent to run the statement.
     pub(crate) fn is_begun(&self) -> bool {
         matches!(self, Self::Begun { .. })
+    }
+
+    /// Whether an operator has restarted the job since it asked this question. `restarts` is the current number of restarts. A
+    /// statement that was already started counts as approved.
+    pub(crate) fn is_approved(&self, question: Question, restarts: u64) -> bool {
+        match self {
+            Self::Asked {
+                restarts: then,
+                questions,
+                ..
+            } => restarts > *then && questions.contains(&question),
+            attempt => attempt.is_begun(),
+        }
     }
 }
 

@@ -75,8 +75,9 @@ impl Literal {
                 Self::parse_plain(cursor)?.ok_or_else(|| cursor.unexpected())?,
             )));
         }
-        // In MariaDB, x'31' is always a string, whereas 0x31 can also be a number.
-        let is_binary = word == "x" && is_prefix && cursor.session.server.is_mariadb();
+        // In MariaDB, x'31' is always a string, whereas 0x31 can also be a number. MySQL prints only the latter.
+        let may_be_mariadb = cursor.session.server.is_mariadb() || cursor.is_printed && !cursor.rest().starts_with("x''");
+        let is_binary = word == "x" && is_prefix && may_be_mariadb;
         let literal = Self::parse_plain(cursor)?;
         if let Some(Self::Text(text)) = &literal
             && !text.is_ascii()

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::schema::TableDefinition;
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, matching_check};
+use crate::core::schema::data_type::DataType;
 use crate::core::schema::safety::{doubtful_columns, is_doubtful_check};
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
@@ -81,6 +83,12 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
     found
         .notes
         .extend(computed.map(|column| format!("not compared: the values of the virtual column `{}`", column.name)));
+    if source.omits_zero_fractions() != target.omits_zero_fractions() {
+        let documents = mapped.columns.iter().filter(|column| column.data_type == DataType::Json);
+        let note =
+            |column: &ColumnDefinition| format!("not compared: a trailing `.0` in the values inside column `{}`", column.name);
+        found.notes.extend(documents.map(note));
+    }
     let plain = table.plain_columns().into_iter();
     found
         .notes

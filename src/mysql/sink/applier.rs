@@ -16,6 +16,7 @@ use tracing::info;
 
 use crate::core::apply::group::{Group, Grouper};
 use crate::core::ddl::policy::DdlAction;
+use crate::core::ddl::takeover::Question;
 use crate::core::ids::Seq;
 use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
@@ -699,13 +700,11 @@ impl<'a> Applier<'a> {
             sink.on_ddl.action(ddl.kind)
         };
         let (seq, tables) = match action {
-            _ if self.target.is_looped_back(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
+            _ if self.target.is_looped_back(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, None).await?,
             _ if self.target.committer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
-            DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, false).await?,
-            DdlAction::Apply | DdlAction::Pause => {
-                self.run_schema_change(ddl, DdlMode::Apply, action == DdlAction::Pause)
-                    .await?
-            }
+            DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, None).await?,
+            DdlAction::Apply => self.run_schema_change(ddl, DdlMode::Apply, None).await?,
+            DdlAction::Pause => self.run_schema_change(ddl, DdlMode::Apply, Some(Question::Policy)).await?,
         };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
         self.target.clear_tables(stop).await?;
@@ -766,7 +765,7 @@ impl<'a> Applier<'a> {
         let reason = match ddl_without_effect(ddl, &self.target.progress().tables) {
             Ok(left) => {
                 info!(gtid = %ddl.gtid, "a schema change was skipped");
-                return self.run_schema_change(&left, DdlMode::Skip, false).await;
+                return self.run_schema_change(&left, DdlMode::Skip, None).await;
             }
             Err(reason) => reason,
         };
@@ -775,7 +774,7 @@ impl<'a> Applier<'a> {
             statement: ddl.excerpt(),
             reason,
         };
-        let outcome = self.run_schema_change(ddl, DdlMode::Apply, true).await;
+        let outcome = self.run_schema_change(ddl, DdlMode::Apply, Some(Question::Skip)).await;
         match outcome.as_ref().err().and_then(FlowError::database_error) {
             Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
             Some(Error::DdlFailed { reason: answer, .. }) => {
@@ -789,12 +788,12 @@ impl<'a> Applier<'a> {
         &mut self,
         ddl: &Ddl,
         mode: DdlMode,
-        needs_approval: bool,
+        question: Option<Question>,
     ) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
         self.report.meter().start_statement(ddl.headline());
         let request = DdlRequest {
             mode,
-            needs_approval,
+            question,
             restarts: self.job.restarts,
         };
         let mut run = Box::pin(DdlRun::begin(

@@ -5,10 +5,11 @@ mod oracle;
 
 use std::path::Path;
 
+use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer::core::schema::collation::collation_name;
 
-use crate::support::servers::{Server, servers};
+use crate::support::servers::{self, Server, servers};
 use cases::Case;
 use oracle::{Outcome, Report, Sandbox};
 
@@ -29,6 +30,10 @@ async fn model_agrees_with_servers_on_corpus() {
     let Some(folder) = std::env::var_os("PEER_CORPUS") else {
         return;
     };
+    // Some of MariaDB's regression tests crash other servers, so the servers are private.
+    let pair = std::env::var("PEER_TEST_SERVERS").unwrap_or_else(|_| "8.0 9.7".into());
+    let (source, target) = pair.split_once(' ').expect("two series");
+    servers::use_pair(source, target);
     let step = std::env::var("PEER_CORPUS_STEP").map_or(1, |step| step.parse().unwrap());
     let has_changes = std::env::var_os("PEER_CORPUS_DEFINITIONS").is_none();
     let cases = cases::in_folder(Path::new(&folder), has_changes);
@@ -57,18 +62,31 @@ async fn compare(cases: &[Case], prefix: &str, has_changes: bool) -> Report {
         Sandbox::new(server.conn().await, server.conn().await, &schema).await
     };
     let mut report = Report::default();
-    for (own, other) in [(servers().source, servers().target), (servers().target, servers().source)] {
+    for (name, own, other) in [
+        ("source", servers().source, servers().target),
+        ("target", servers().target, servers().source),
+    ] {
         let mut source = sandbox(own, "source").await;
         let mut twin = sandbox(own, "twin").await;
         let mut others = [sandbox(other, "target").await];
-        oracle::run(
-            cases,
+        let mut rest = cases;
+        while let Err(at) = oracle::run(
+            rest,
             &mut source,
             &mut twin,
             &mut others[..usize::from(has_changes)],
             &mut report,
         )
-        .await;
+        .await
+        {
+            println!(
+                "CRASH of the server in: {}",
+                rest[at].iter().map(|statement| &statement.sql).join("; ")
+            );
+            servers::while_stopped(name, |_| {});
+            (source, twin) = (sandbox(own, "source").await, sandbox(own, "twin").await);
+            rest = &rest[at + 1..];
+        }
         for sandbox in [source, twin].into_iter().chain(others) {
             sandbox.remove().await;
         }

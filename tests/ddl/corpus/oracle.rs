@@ -231,7 +231,16 @@ struct Step {
 
 /// Runs the cases on `source`. `twin` is on the same server, and `others` are on other servers.
 /// If `others` is empty, only the definitions are checked.
-pub async fn run(cases: &[Case], source: &mut Sandbox, twin: &mut Sandbox, others: &mut [Sandbox], report: &mut Report) {
+///
+/// # Errors
+/// The position of a case that crashed the source. The later cases were not run.
+pub async fn run(
+    cases: &[Case],
+    source: &mut Sandbox,
+    twin: &mut Sandbox,
+    others: &mut [Sandbox],
+    report: &mut Report,
+) -> Result<(), usize> {
     let plain = source.session().await;
     let label = source.server.to_string();
     for (number, case) in cases.iter().enumerate() {
@@ -284,6 +293,7 @@ pub async fn run(cases: &[Case], source: &mut Sandbox, twin: &mut Sandbox, other
             models.insert(table, Some(next));
             history.push(sql);
         }
+        source.run("DO 0").await.or(Err(number))?;
         if session != plain {
             source.run(PLAIN_SESSION).await.unwrap();
             source.run("SET default_collation_for_utf8mb4 = DEFAULT").await.ok();
@@ -294,6 +304,7 @@ pub async fn run(cases: &[Case], source: &mut Sandbox, twin: &mut Sandbox, other
             }
         }
     }
+    Ok(())
 }
 
 async fn check_definition(source: &Sandbox, twin: &mut Sandbox, table: &str, printed: &str) -> Result<(), Finding> {

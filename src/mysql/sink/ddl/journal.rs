@@ -5,6 +5,8 @@
 //! altered (`core::ddl::takeover`). Hashes cannot show whether a RENAME has run, because tables that swap names may have
 //! identical definitions. The same atomic statement therefore also renames a marker table.
 
+use itertools::Itertools;
+
 use crate::core::ddl::takeover::Attempt;
 use crate::core::ids::{JobId, Seq};
 use crate::core::redactable::Redactable;
@@ -19,7 +21,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 
 /// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by the job's
-/// restart count at the time of the pause.
+/// restart count at the time of the pause, and by the questions that it has asked.
 const ASKED: &str = "asked ";
 /// The value of `after_hash` in the journal entry of a change that the target refused.
 const REFUSED: &str = "refused";
@@ -51,9 +53,13 @@ pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> 
 
 /// Decodes the two hash columns of a journal row.
 fn attempt(before: String, after: String) -> Attempt {
-    let restarts = after.strip_prefix(ASKED).and_then(|count| count.parse().ok());
-    match restarts {
-        Some(restarts) => Attempt::Asked { restarts, before },
+    let mut words = after.strip_prefix(ASKED).unwrap_or_default().split(' ');
+    match words.next().and_then(|count| count.parse().ok()) {
+        Some(restarts) => Attempt::Asked {
+            restarts,
+            questions: words.filter_map(|word| word.parse().ok()).collect(),
+            before,
+        },
         None if after == REFUSED => Attempt::Refused { before },
         None => Attempt::Begun { before },
     }
@@ -62,7 +68,11 @@ fn attempt(before: String, after: String) -> Attempt {
 fn hashes(attempt: &Attempt) -> (&str, String) {
     match attempt {
         Attempt::None => ("", String::new()),
-        Attempt::Asked { restarts, before } => (before, format!("{ASKED}{restarts}")),
+        Attempt::Asked {
+            restarts,
+            questions,
+            before,
+        } => (before, format!("{ASKED}{restarts} {}", questions.iter().join(" "))),
         Attempt::Begun { before } => (before, String::new()),
         Attempt::Refused { before } => (before, REFUSED.to_owned()),
     }
@@ -161,12 +171,14 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::ddl::takeover::Question;
 
     #[test]
     fn attempts_round_trip() {
         let before = || "b".to_owned();
         let asked = Attempt::Asked {
             restarts: 3,
+            questions: vec![Question::Policy, Question::Plan],
             before: before(),
         };
         for one in [

@@ -6,7 +6,7 @@
 //! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
 
 use crate::core::ddl::outcome::DdlOutcome;
-use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
+use crate::core::ddl::takeover::{Attempt, Question, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::redactable::{Redactable, redactable};
@@ -34,8 +34,8 @@ use tracing::warn;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DdlRequest {
     pub mode: DdlMode,
-    /// Whether `on_ddl` requires an operator to approve the change.
-    pub needs_approval: bool,
+    /// Set if an operator must approve the change, whatever it does.
+    pub question: Option<Question>,
     /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
     /// at this change, the change counts as approved.
     pub restarts: u64,
@@ -111,11 +111,14 @@ impl DdlRun {
         };
         run.require_sole_writer().await?;
         let missing = run.at.missing_features();
-        if (request.needs_approval || !missing.is_empty())
-            && matches!(run.attempt, Attempt::None | Attempt::Asked { .. })
-            && !run.is_approved()
-        {
-            run.record_pause(committer).await?;
+        let questions: Vec<Question> = request
+            .question
+            .into_iter()
+            .chain((!missing.is_empty()).then_some(Question::Feature))
+            .collect();
+        let is_approved = |question: &Question| run.attempt.is_approved(*question, run.restarts);
+        if !matches!(run.attempt, Attempt::Refused { .. }) && !questions.iter().all(is_approved) {
+            run.record_pause(&questions, committer).await?;
             return Err(if missing.is_empty() {
                 approval_required(ddl)
             } else {
@@ -143,34 +146,38 @@ impl DdlRun {
         Ok(())
     }
 
-    /// Returns whether the change is approved. A change that was already started counts as approved.
-    fn is_approved(&self) -> bool {
-        match self.attempt {
-            Attempt::Asked { restarts, .. } => self.restarts > restarts,
-            ref attempt => attempt.is_begun(),
-        }
-    }
-
-    /// Records in the journal that the job is waiting for an operator at this change, unless that is already recorded.
-    async fn record_pause(&mut self, committer: &mut Committer) -> Result<(), Error> {
-        if !matches!(self.attempt, Attempt::Asked { .. }) {
-            let altered = self
-                .at
-                .ddl
-                .resolved_table()
-                .and_then(|table| self.at.outcome.table(&table.name));
-            let current = match altered {
-                Some(table) => inspect::definition(&mut self.session, table.target_name()).await?,
-                None => None,
-            };
-            let before = match &self.attempt {
-                Attempt::Refused { before } => before.clone(),
-                _ => alteration::definition_hash(&current.unwrap_or_default()),
-            };
-            let restarts = self.restarts;
-            write_intent(&self.at.ddl, &Attempt::Asked { restarts, before }, committer).await?;
-        }
-        Ok(())
+    /// Records in the journal that the job is waiting for an operator to answer these questions, unless that is already recorded.
+    async fn record_pause(&mut self, new: &[Question], committer: &mut Committer) -> Result<(), Error> {
+        let (before, mut questions) = match self.attempt.clone() {
+            Attempt::Asked { questions, .. } if new.iter().all(|question| questions.contains(question)) => return Ok(()),
+            Attempt::Asked { before, questions, .. } => (before, questions),
+            Attempt::Refused { before } => (before, Vec::new()),
+            Attempt::None | Attempt::Begun { .. } => {
+                let altered = self
+                    .at
+                    .ddl
+                    .resolved_table()
+                    .and_then(|table| self.at.outcome.table(&table.name));
+                let current = match altered {
+                    Some(table) => inspect::definition(&mut self.session, table.target_name()).await?,
+                    None => None,
+                };
+                (alteration::definition_hash(&current.unwrap_or_default()), Vec::new())
+            }
+        };
+        questions.extend(new);
+        let restarts = self.restarts;
+        write_intent(
+            &self.at.ddl,
+            &Attempt::Asked {
+                restarts,
+                questions,
+                before,
+            },
+            committer,
+        )
+        .await
+        .map(drop)
     }
 
     fn renames(&self) -> bool {
@@ -188,7 +195,7 @@ impl DdlRun {
         let earlier = EarlierAttempts {
             attempt: &self.attempt,
             is_renamed: self.plan.is_renamed,
-            is_approved: self.is_approved(),
+            is_approved: self.attempt.is_approved(Question::Plan, self.restarts),
         };
         // First record any information about the online schema change tool (gh-ost or pt-online-schema-change), because the plan
         // for swapping in the ghost table depends on it.
@@ -264,7 +271,7 @@ impl DdlRun {
     /// that the job is waiting for an operator.
     pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
         if self.has_objection || matches!(error, Error::ShardsDisagree { .. }) {
-            return self.record_pause(committer).await;
+            return self.record_pause(&[Question::Plan], committer).await;
         }
         if !self.is_refused {
             return Ok(());
