@@ -113,330 +113,196 @@ impl SecondsCounter {
     }
 }
 
-/// Transactions that the source task read from the binlog.
-pub const READER_TRANSACTIONS: CounterSeries = CounterSeries {
-    name: "peer_reader_transactions_total",
-    label: "task",
-    help: "Transactions read from the source's binary log, including those whose changes are all filtered out. Excludes the \
-        initial copy. Related metric: peer_applier_transactions_total.",
-};
+/// Defines a constant for each series, and a list of them all, so that no series can be left out of the list.
+macro_rules! catalogue {
+    ($list:ident: [$series:ident]; $($(#[$doc:meta])* $constant:ident($name:literal, $key:ident = $labels:expr): $help:literal;)+) => {
+        $($(#[$doc])* pub const $constant: $series = $series { name: $name, $key: $labels, help: $help };)+
 
-/// Rows that the source task read from the binlog.
-pub const READER_ROWS: CounterSeries = CounterSeries {
-    name: "peer_reader_rows_total",
-    label: "task",
-    help: "Row changes read from the binary log for the job's tables. An update counts as one change. Excludes the initial copy. \
-        Related metric: peer_applier_rows_total.",
-};
+        pub const $list: &[$series] = &[$($constant),+];
+    };
+}
 
-/// Bytes that the source task read from the binlog.
-pub const READER_BYTES: CounterSeries = CounterSeries {
-    name: "peer_reader_bytes_total",
-    label: "task",
-    help: "Uncompressed bytes of the row changes read from the binary log for the job's tables. An update counts with both its \
+catalogue! {
+    COUNTERS: [CounterSeries];
+
+    /// Transactions that the source task read from the binlog.
+    READER_TRANSACTIONS("peer_reader_transactions_total", label = "task"):
+        "Transactions read from the source's binary log, including those whose changes are all filtered out. Excludes the \
+        initial copy. Related metric: peer_applier_transactions_total.";
+
+    /// Rows that the source task read from the binlog.
+    READER_ROWS("peer_reader_rows_total", label = "task"):
+        "Row changes read from the binary log for the job's tables. An update counts as one change. Excludes the initial copy. \
+        Related metric: peer_applier_rows_total.";
+
+    /// Bytes that the source task read from the binlog.
+    READER_BYTES("peer_reader_bytes_total", label = "task"):
+        "Uncompressed bytes of the row changes read from the binary log for the job's tables. An update counts with both its \
         before and after images. Excludes the initial copy and all other binary log content. Related metric: \
-        peer_sender_raw_bytes_total.",
-};
+        peer_sender_raw_bytes_total.";
 
-/// Chunks that the source task read for the copy.
-pub const COPY_CHUNKS: CounterSeries = CounterSeries {
-    name: "peer_copy_chunks_total",
-    label: "task",
-    help: "Chunks of the initial copy that were passed on for sending to the sink. Chunks that are resent after a restart are \
-        counted again. Related metric: peer_copy_rows_total.",
-};
+    /// Chunks that the source task read for the copy.
+    COPY_CHUNKS("peer_copy_chunks_total", label = "task"):
+        "Chunks of the initial copy that were passed on for sending to the sink. Chunks that are resent after a restart are \
+        counted again. Related metric: peer_copy_rows_total.";
 
-/// Rows the source task read for the copy.
-pub const COPY_ROWS: CounterSeries = CounterSeries {
-    name: "peer_copy_rows_total",
-    label: "task",
-    help: "Rows of the initial copy that were passed on for sending to the sink. Rows are counted after concurrent changes have \
+    /// Rows the source task read for the copy.
+    COPY_ROWS("peer_copy_rows_total", label = "task"):
+        "Rows of the initial copy that were passed on for sending to the sink. Rows are counted after concurrent changes have \
         been merged into their chunk. Rows that are resent after a restart are counted again. Related metric: \
-        peer_applier_rows_total.",
-};
+        peer_applier_rows_total.";
 
-pub const COPY_APPLIED_ROWS: GaugeSeries = GaugeSeries {
-    name: "peer_copy_applied_rows",
-    label: "task",
-    help: "Rows of the initial copy that are committed on the target, including rows committed before a restart. NaN if the job \
-        copies no tables. Related metric: peer_copy_estimated_rows.",
-};
+    /// Batches that the source task sent to the sink.
+    SENDER_BATCHES("peer_sender_batches_total", label = "task"):
+        "Batches sent to the sink. Excludes the empty batches that keep a slow link alive. Related metric: \
+        peer_sender_bytes_total.";
 
-pub const COPY_ESTIMATED_ROWS: GaugeSeries = GaugeSeries {
-    name: "peer_copy_estimated_rows",
-    label: "task",
-    help: "Total rows to copy: the source's estimate for unfinished tables, and the actual count for finished tables. NaN if an \
-        estimate is missing. Related metric: peer_copy_applied_rows.",
-};
+    /// Bytes that the source task sent to the sink, before compression.
+    SENDER_RAW_BYTES("peer_sender_raw_bytes_total", label = "task"):
+        "Bytes of batches sent to the sink, before compression. Related metric: peer_sender_bytes_total.";
 
-pub const COPY_PENDING_TABLES: GaugeSeries = GaugeSeries {
-    name: "peer_copy_pending_tables",
-    label: "task",
-    help: "Tables that are waiting, being copied or being indexed; 0 when the copy is complete. NaN if the job copies no tables.",
-};
+    /// Bytes that the source task sent to the sink, after compression.
+    SENDER_BYTES("peer_sender_bytes_total", label = "task"):
+        "Bytes of batches sent to the sink, after compression. Excludes frame headers, heartbeats, and QUIC and UDP overhead. \
+        Related metric: peer_receiver_bytes_total.";
 
-pub const BINLOG_TIME_LEFT: GaugeSeries = GaugeSeries {
-    name: "peer_binlog_time_left_seconds",
-    label: "task",
-    help: "Estimated time until the source purges binary logs that the job still needs; 0 if they are already purged. Measured once per minute while the job lags or is not running. Infinite if no purge threatens the job, and NaN if unknown.",
-};
+    /// Time that the sender waited for flow-control credit from the sink.
+    SENDER_CREDIT_WAIT("peer_sender_credit_wait_seconds_total", label = "task"):
+        "Seconds that batches spent waiting for flow-control credit from the sink. Increases when the target is slow or the \
+        flow-control window is too small for the link. Related metric: peer_applier_target_wait_seconds_total.";
 
-/// Batches that the source task sent to the sink.
-pub const SENDER_BATCHES: CounterSeries = CounterSeries {
-    name: "peer_sender_batches_total",
-    label: "task",
-    help: "Batches sent to the sink. Excludes the empty batches that keep a slow link alive. Related metric: \
-        peer_sender_bytes_total.",
-};
+    /// Time that the sender waited because of a rate limit.
+    SENDER_RATE_WAIT("peer_sender_rate_wait_seconds_total", label = "task"):
+        "Seconds that batches spent waiting because of a rate limit, either the job's limit or the limit between the sites. \
+        Related metric: peer_sender_bytes_total.";
 
-/// Bytes that the source task sent to the sink, before compression.
-pub const SENDER_RAW_BYTES: CounterSeries = CounterSeries {
-    name: "peer_sender_raw_bytes_total",
-    label: "task",
-    help: "Bytes of batches sent to the sink, before compression. Related metric: peer_sender_bytes_total.",
-};
+    /// Time that the sender waited for the connection to accept more data.
+    SENDER_LINK_WAIT("peer_sender_link_wait_seconds_total", label = "task"):
+        "Seconds during which the connection to the sink could not accept more data. Increases when the network is slow or the \
+        sink's queue is full. Related metric: peer_applier_target_wait_seconds_total.";
 
-/// Bytes that the source task sent to the sink, after compression.
-pub const SENDER_BYTES: CounterSeries = CounterSeries {
-    name: "peer_sender_bytes_total",
-    label: "task",
-    help: "Bytes of batches sent to the sink, after compression. Excludes frame headers, heartbeats, and QUIC and UDP overhead. \
-        Related metric: peer_receiver_bytes_total.",
-};
+    /// Bytes that the sink task received from the source task.
+    RECEIVER_BYTES("peer_receiver_bytes_total", label = "task"):
+        "Bytes of batches received from the source task, before decompression. Related metric: peer_sender_bytes_total.";
 
-/// Bytes queued for the sender.
-pub const SENDER_QUEUE: GaugeSeries = GaugeSeries {
-    name: "peer_sender_queue_bytes",
-    label: "task",
-    help: "Uncompressed bytes waiting to be sent to the sink, including the initial copy. Updated every second. Related metric: \
-        peer_applier_queue_bytes.",
-};
+    /// Time that changes waited for the target.
+    APPLIER_TARGET_WAIT("peer_applier_target_wait_seconds_total", label = "task"):
+        "Seconds during which changes were queued for the target, or the target was taking a long time to apply a single change. \
+        Sampled four times per second. Related metric: peer_applier_queue_bytes.";
 
-/// Time that the sender waited for flow-control credit from the sink.
-pub const SENDER_CREDIT_WAIT: CounterSeries = CounterSeries {
-    name: "peer_sender_credit_wait_seconds_total",
-    label: "task",
-    help: "Seconds that batches spent waiting for flow-control credit from the sink. Increases when the target is slow or the \
-        flow-control window is too small for the link. Related metric: peer_applier_target_wait_seconds_total.",
-};
+    /// Transactions the sink task committed.
+    APPLIER_TRANSACTIONS("peer_applier_transactions_total", label = "task"):
+        "Source transactions that have been applied to the target. Incremented after the target commits. Related metric: \
+        peer_reader_transactions_total.";
 
-/// Time that the sender waited because of a rate limit.
-pub const SENDER_RATE_WAIT: CounterSeries = CounterSeries {
-    name: "peer_sender_rate_wait_seconds_total",
-    label: "task",
-    help: "Seconds that batches spent waiting because of a rate limit, either the job's limit or the limit between the sites. \
-        Related metric: peer_sender_bytes_total.",
-};
+    /// Transactions that the sink task committed on the target. Each may contain several source transactions.
+    APPLIER_GROUPS("peer_applier_groups_total", label = "task"):
+        "Transactions committed on the target. Each contains either a group of source transactions or a part of the initial \
+        copy. Related metric: peer_applier_transactions_total.";
 
-/// Time that the sender waited for the connection to accept more data.
-pub const SENDER_LINK_WAIT: CounterSeries = CounterSeries {
-    name: "peer_sender_link_wait_seconds_total",
-    label: "task",
-    help: "Seconds during which the connection to the sink could not accept more data. Increases when the network is slow or the \
-        sink's queue is full. Related metric: peer_applier_target_wait_seconds_total.",
-};
+    /// Rows the sink task committed.
+    APPLIER_ROWS("peer_applier_rows_total", label = "task"):
+        "Rows written and committed on the target, including the initial copy. Changes to the same row that were merged into one \
+        write count once. Related metric: peer_copy_rows_total.";
 
-/// Bytes queued to be applied to the target.
-pub const APPLIER_QUEUE: GaugeSeries = GaugeSeries {
-    name: "peer_applier_queue_bytes",
-    label: "task",
-    help: "Uncompressed bytes that were received and are waiting to be applied to the target, including the initial copy. \
-        Related metric: peer_sender_queue_bytes.",
-};
+    /// Row changes that the sink task applied individually.
+    APPLIER_ROWS_ONE_BY_ONE("peer_applier_rows_one_by_one_total", label = "task"):
+        "Row changes that were applied individually, one statement per row. `peer status` shows the reason for each table. \
+        Related metric: peer_applier_rows_total.";
 
-/// Time that changes waited for the target.
-pub const APPLIER_TARGET_WAIT: CounterSeries = CounterSeries {
-    name: "peer_applier_target_wait_seconds_total",
-    label: "task",
-    help: "Seconds during which changes were queued for the target, or the target was taking a long time to apply a single \
-        change. Sampled four times per second. Related metric: peer_applier_queue_bytes.",
-};
+    /// Changed rows that continuous verification compared.
+    VERIFY_CHANGED_ROWS("peer_verify_changed_rows_total", label = "task"):
+        "Changed rows that continuous verification compared a few seconds after they changed. Excludes rows skipped because of \
+        the verification rate limit, and rows read by full comparisons. Related metric: peer_applier_rows_total.";
 
-/// Bytes that the sink task received from the source task.
-pub const RECEIVER_BYTES: CounterSeries = CounterSeries {
-    name: "peer_receiver_bytes_total",
-    label: "task",
-    help: "Bytes of batches received from the source task, before decompression. Related metric: peer_sender_bytes_total.",
-};
+    /// Rows that caused a conflict on the target.
+    APPLIER_CONFLICTS("peer_applier_conflicts_total", label = "task"):
+        "Rows on the target that conflicted with a change from the source, regardless of how the conflict was resolved. If a \
+        conflict pauses the job, the row is counted again on each retry. Related metric: peer_applier_rows_total.";
 
-/// Transactions the sink task committed.
-pub const APPLIER_TRANSACTIONS: CounterSeries = CounterSeries {
-    name: "peer_applier_transactions_total",
-    label: "task",
-    help: "Source transactions that have been applied to the target. Incremented after the target commits. Related metric: \
-        peer_reader_transactions_total.",
-};
+    TASK_RESTARTS("peer_task_restarts_total", label = "reason"):
+        "Task restarts on this peer, labeled with the class of the task's most recent error. Excludes moves to another peer.";
 
-/// Transactions that the sink task committed on the target. Each may contain several source transactions.
-pub const APPLIER_GROUPS: CounterSeries = CounterSeries {
-    name: "peer_applier_groups_total",
-    label: "task",
-    help: "Transactions committed on the target. Each contains either a group of source transactions or a part of the initial \
-        copy. Related metric: peer_applier_transactions_total.",
-};
+    COMPONENT_FAILURES("peer_component_failures_total", label = "component"):
+        "Number of times that a background component of this peer panicked or ended unexpectedly. Absent until the first \
+        failure.";
+}
 
-/// Rows that caused a conflict on the target.
-pub const APPLIER_CONFLICTS: CounterSeries = CounterSeries {
-    name: "peer_applier_conflicts_total",
-    label: "task",
-    help: "Rows on the target that conflicted with a change from the source, regardless of how the conflict was resolved. If a \
-        conflict pauses the job, the row is counted again on each retry. Related metric: peer_applier_rows_total.",
-};
+catalogue! {
+    GAUGES: [GaugeSeries];
 
-/// Rows that verification currently knows to differ between source and target.
-pub const VERIFY_DIFFERENCES: GaugeSeries = GaugeSeries {
-    name: "peer_verify_differing_rows",
-    label: "task",
-    help: "Rows that differ between source and target, according to continuous verification (the [verify] section of the job \
-        file). NaN if continuous verification is off. Related metric: peer_verify_pass_ended_seconds.",
-};
+    /// Bytes queued for the sender.
+    SENDER_QUEUE("peer_sender_queue_bytes", label = "task"):
+        "Uncompressed bytes waiting to be sent to the sink, including the initial copy. Updated every second. Related metric: \
+        peer_applier_queue_bytes.";
 
-/// When the last full comparison ended.
-pub const VERIFY_PASS_ENDED: GaugeSeries = GaugeSeries {
-    name: "peer_verify_pass_ended_seconds",
-    label: "task",
-    help: "Unix time at which the last full comparison ended. Subtract it from time() to get the age of that comparison. NaN \
-        until the first full comparison ends. Related metric: peer_verify_differing_rows.",
-};
+    /// Bytes queued to be applied to the target.
+    APPLIER_QUEUE("peer_applier_queue_bytes", label = "task"):
+        "Uncompressed bytes that were received and are waiting to be applied to the target, including the initial copy. Related \
+        metric: peer_sender_queue_bytes.";
 
-/// Tables that the last full comparison failed to compare.
-pub const VERIFY_FAILED_TABLES: GaugeSeries = GaugeSeries {
-    name: "peer_verify_failed_tables",
-    label: "task",
-    help: "Tables that the last full comparison could not compare completely; `peer status` shows the reason. NaN until the \
-        first full comparison ends. Related metric: peer_verify_differing_rows.",
-};
+    /// Replication lag of the target.
+    APPLIER_LAG("peer_applier_lag_seconds", label = "task"):
+        "Age of the oldest source change that is not yet committed on the target. The value is 0 when the job is idle, grows \
+        while the job is stalled, and is NaN when unknown. Updated every second by the peer that runs the sink.";
 
-/// Changed rows that continuous verification compared.
-pub const VERIFY_CHANGED_ROWS: CounterSeries = CounterSeries {
-    name: "peer_verify_changed_rows_total",
-    label: "task",
-    help: "Changed rows that continuous verification compared a few seconds after they changed. Excludes rows skipped because of \
-        the verification rate limit, and rows read by full comparisons. Related metric: peer_applier_rows_total.",
-};
+    /// Rows that verification currently knows to differ between source and target.
+    VERIFY_DIFFERENCES("peer_verify_differing_rows", label = "task"):
+        "Rows that differ between source and target, according to continuous verification (the [verify] section of the job \
+        file). NaN if continuous verification is off. Related metric: peer_verify_pass_ended_seconds.";
 
-/// Rows the sink task committed.
-pub const APPLIER_ROWS: CounterSeries = CounterSeries {
-    name: "peer_applier_rows_total",
-    label: "task",
-    help: "Rows written and committed on the target, including the initial copy. Changes to the same row that were merged into \
-        one write count once. Related metric: peer_copy_rows_total.",
-};
+    /// When the last full comparison ended.
+    VERIFY_PASS_ENDED("peer_verify_pass_ended_seconds", label = "task"):
+        "Unix time at which the last full comparison ended. Subtract it from time() to get the age of that comparison. NaN until \
+        the first full comparison ends. Related metric: peer_verify_differing_rows.";
 
-/// Row changes that the sink task applied individually.
-pub const APPLIER_ROWS_ONE_BY_ONE: CounterSeries = CounterSeries {
-    name: "peer_applier_rows_one_by_one_total",
-    label: "task",
-    help: "Row changes that were applied individually, one statement per row. `peer status` shows the reason for each table. \
-        Related metric: peer_applier_rows_total.",
-};
+    /// Tables that the last full comparison failed to compare.
+    VERIFY_FAILED_TABLES("peer_verify_failed_tables", label = "task"):
+        "Tables that the last full comparison could not compare completely; `peer status` shows the reason. NaN until the first \
+        full comparison ends. Related metric: peer_verify_differing_rows.";
 
-/// Replication lag of the target.
-pub const APPLIER_LAG: GaugeSeries = GaugeSeries {
-    name: "peer_applier_lag_seconds",
-    label: "task",
-    help: "Age of the oldest source change that is not yet committed on the target. The value is 0 when the job is idle, grows \
-        while the job is stalled, and is NaN when unknown. Updated every second by the peer that runs the sink.",
-};
+    COPY_APPLIED_ROWS("peer_copy_applied_rows", label = "task"):
+        "Rows of the initial copy that are committed on the target, including rows committed before a restart. NaN if the job \
+        copies no tables. Related metric: peer_copy_estimated_rows.";
 
-pub const TASK_RESTARTS: CounterSeries = CounterSeries {
-    name: "peer_task_restarts_total",
-    label: "reason",
-    help: "Task restarts on this peer, labeled with the class of the task's most recent error. Excludes moves to another peer.",
-};
+    COPY_ESTIMATED_ROWS("peer_copy_estimated_rows", label = "task"):
+        "Total rows to copy: the source's estimate for unfinished tables, and the actual count for finished tables. NaN if an \
+        estimate is missing. Related metric: peer_copy_applied_rows.";
 
-pub const COMPONENT_FAILURES: CounterSeries = CounterSeries {
-    name: "peer_component_failures_total",
-    label: "component",
-    help: "Number of times that a background component of this peer panicked or ended unexpectedly. Absent until the first \
-        failure.",
-};
+    COPY_PENDING_TABLES("peer_copy_pending_tables", label = "task"):
+        "Tables that are waiting, being copied or being indexed; 0 when the copy is complete. NaN if the job copies no tables.";
 
-/// Number of peers in each membership state.
-pub const MEMBERSHIP_PEERS: ScrapeSeries = ScrapeSeries {
-    name: "peer_membership_peers_count",
-    labels: &["state"],
-    help: "Number of peers known to this peer, including itself, by state (alive, suspect, dead, left, draining). Computed at \
-        each scrape.",
-};
+    BINLOG_TIME_LEFT("peer_binlog_time_left_seconds", label = "task"):
+        "Estimated time until the source purges binary logs that the job still needs; 0 if they are already purged. Measured \
+        once per minute while the job lags or is not running. Infinite if no purge threatens the job, and NaN if unknown.";
+}
 
-pub const HEALTH_JOBS: ScrapeSeries = ScrapeSeries {
-    name: "peer_health_jobs_count",
-    labels: &["health"],
-    help: "Number of jobs in the cluster by health, as in `peer jobs`: act (needs an operator), watch or ok. Computed at each \
-        scrape.",
-};
+catalogue! {
+    SCRAPE_GAUGES: [ScrapeSeries];
 
-/// Jobs by state.
-pub const JOB_TABLE_JOBS: ScrapeSeries = ScrapeSeries {
-    name: "peer_table_jobs_count",
-    labels: &["state"],
-    help: "Number of jobs in the cluster by state, as seen by this peer. Excludes purged jobs. Computed at each scrape.",
-};
+    JOB_STATE("peer_job_state", labels = &["replication", "state"]):
+        "Always 1, with the job's current state as a label: unplaced, starting, copying, streaming, stalled, paused, stopped, \
+        held, failed or done.";
 
-pub const JOB_STATE: ScrapeSeries = ScrapeSeries {
-    name: "peer_job_state",
-    labels: &["replication", "state"],
-    help: "Always 1, with the job's current state as a label: unplaced, starting, copying, streaming, stalled, paused, stopped, held, failed or done.",
-};
+    JOB_VERSION("peer_job_version", labels = &["replication"]):
+        "The version of the job's definition, as in `peer history`.";
 
-pub const JOB_VERSION: ScrapeSeries = ScrapeSeries {
-    name: "peer_job_version",
-    labels: &["replication"],
-    help: "The version of the job's definition, as in `peer history`.",
-};
+    /// Number of peers in each membership state.
+    MEMBERSHIP_PEERS("peer_membership_peers_count", labels = &["state"]):
+        "Number of peers known to this peer, including itself, by state (alive, suspect, dead, left, draining). Computed at each \
+        scrape.";
 
-pub const BUILD_INFO: ScrapeSeries = ScrapeSeries {
-    name: "peer_build_info",
-    labels: &["version"],
-    help: "Always 1, with the version of this peer's binary as a label.",
-};
+    /// Jobs by state.
+    JOB_TABLE_JOBS("peer_table_jobs_count", labels = &["state"]):
+        "Number of jobs in the cluster by state, as seen by this peer. Excludes purged jobs. Computed at each scrape.";
 
-pub const COUNTERS: &[CounterSeries] = &[
-    READER_TRANSACTIONS,
-    READER_ROWS,
-    READER_BYTES,
-    COPY_CHUNKS,
-    COPY_ROWS,
-    SENDER_BATCHES,
-    SENDER_RAW_BYTES,
-    SENDER_BYTES,
-    SENDER_CREDIT_WAIT,
-    SENDER_RATE_WAIT,
-    SENDER_LINK_WAIT,
-    RECEIVER_BYTES,
-    APPLIER_TARGET_WAIT,
-    APPLIER_TRANSACTIONS,
-    APPLIER_GROUPS,
-    APPLIER_ROWS,
-    APPLIER_ROWS_ONE_BY_ONE,
-    VERIFY_CHANGED_ROWS,
-    APPLIER_CONFLICTS,
-    TASK_RESTARTS,
-    COMPONENT_FAILURES,
-];
+    HEALTH_JOBS("peer_health_jobs_count", labels = &["health"]):
+        "Number of jobs in the cluster by health, as in `peer jobs`: act (needs an operator), watch or ok. Computed at each \
+        scrape.";
 
-pub const GAUGES: &[GaugeSeries] = &[
-    SENDER_QUEUE,
-    APPLIER_QUEUE,
-    APPLIER_LAG,
-    VERIFY_DIFFERENCES,
-    VERIFY_PASS_ENDED,
-    VERIFY_FAILED_TABLES,
-    COPY_APPLIED_ROWS,
-    COPY_ESTIMATED_ROWS,
-    COPY_PENDING_TABLES,
-    BINLOG_TIME_LEFT,
-];
-
-pub const SCRAPE_GAUGES: &[ScrapeSeries] = &[
-    JOB_STATE,
-    JOB_VERSION,
-    MEMBERSHIP_PEERS,
-    JOB_TABLE_JOBS,
-    HEALTH_JOBS,
-    BUILD_INFO,
-];
+    BUILD_INFO("peer_build_info", labels = &["version"]):
+        "Always 1, with the version of this peer's binary as a label.";
+}
 
 /// A different metrics recorder is already installed in this process, so `/metrics` would stay empty.
 #[derive(Debug, Error)]
