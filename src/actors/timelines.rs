@@ -4,9 +4,10 @@
 //! gap when a job moves or its owner dies. The timelines are empty after a restart.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -25,11 +26,11 @@ pub struct Timelines(Arc<Mutex<BTreeMap<JobId, Timeline>>>);
 impl Timelines {
     /// Returns a job's timeline, which is empty before its first sample.
     pub fn get(&self, record: &JobRecord) -> Timeline {
-        self.lock().get(&record.job_id()).cloned().unwrap_or_default()
+        self.0.lock().get(&record.job_id()).cloned().unwrap_or_default()
     }
 
     pub fn job_health(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
-        let timelines = self.lock();
+        let timelines = self.0.lock();
         evaluate(
             job,
             timelines.get(&job.record.job_id()).unwrap_or(&Timeline::default()),
@@ -57,16 +58,12 @@ impl Timelines {
                 tokio::task::coop::consume_budget().await;
             }
         }
-        let mut timelines = self.lock();
+        let mut timelines = self.0.lock();
         let mut before = std::mem::take(&mut *timelines);
         for (job, sample) in samples {
             let mut timeline = before.remove(&job).unwrap_or_default();
             timeline.record(now, sample);
             timelines.insert(job, timeline);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, Timeline>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

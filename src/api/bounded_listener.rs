@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use itertools::Itertools;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -101,14 +102,9 @@ impl BoundedListener {
 }
 
 impl Slots {
-    fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        // Poisoning is harmless, because no code under the lock can leave the map half updated.
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Allocates a slot, evicting a waiting connection if necessary. Returns `None` if all slots are serving requests.
     fn acquire(self: &Arc<Self>, client: ClientKey) -> Option<(ConnectionSlot, CancellationToken)> {
-        let mut taken = self.lock();
+        let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.count_max {
             let number = taken.longest_waiting()?;
             if let Some(standing) = taken.by_number.remove(&number) {
@@ -154,20 +150,20 @@ impl ConnectionSlot {
 
     /// Changes this connection's wait limit, for when it is upgraded to another protocol.
     pub fn set_wait_max(&self, wait_max: Duration) {
-        if let Some(standing) = self.0.slots.lock().by_number.get_mut(&self.0.number) {
+        if let Some(standing) = self.0.slots.taken.lock().by_number.get_mut(&self.0.number) {
             standing.wait_max = wait_max;
         }
     }
 
     fn wait_since(&self, since: Option<Instant>) {
-        if let Some(standing) = self.0.slots.lock().by_number.get_mut(&self.0.number) {
+        if let Some(standing) = self.0.slots.taken.lock().by_number.get_mut(&self.0.number) {
             standing.waited_since = since;
         }
     }
 
     /// Returns when the connection will be closed for waiting too long; `None` while a request is being served.
     fn deadline(&self) -> Option<Instant> {
-        let taken = self.0.slots.lock();
+        let taken = self.0.slots.taken.lock();
         let standing = taken.by_number.get(&self.0.number)?;
         Some(standing.waited_since? + standing.wait_max)
     }
@@ -181,7 +177,7 @@ impl Drop for ServingGuard {
 
 impl Drop for SlotInner {
     fn drop(&mut self) {
-        self.slots.lock().by_number.remove(&self.number);
+        self.slots.taken.lock().by_number.remove(&self.number);
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -271,7 +272,7 @@ impl LocalFacts {
 
     /// Applies `change` to the facts, unless the result would exceed the gossip limits.
     fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), GossipError> {
-        let mut pairs = self.lock();
+        let mut pairs = self.pairs.lock();
         let mut edited = pairs.clone();
         change(&mut edited);
         if edited == *pairs {
@@ -288,11 +289,7 @@ impl LocalFacts {
     }
 
     pub(super) fn pairs(&self) -> BTreeMap<String, String> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.pairs.lock().expect("no code panics while it holds the facts")
+        self.pairs.lock().clone()
     }
 }
 

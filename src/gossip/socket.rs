@@ -9,12 +9,13 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rand::seq::IteratorRandom;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -82,12 +83,8 @@ enum SessionState {
 }
 
 impl Session {
-    fn state(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_failed(&self) -> bool {
-        self.queue.is_closed() || matches!(*self.state(), SessionState::Waiting(since) if since.elapsed() > RESPONSE_TIMEOUT)
+        self.queue.is_closed() || matches!(*self.state.lock(), SessionState::Waiting(since) if since.elapsed() > RESPONSE_TIMEOUT)
     }
 
     /// Queues a packet, or drops it if the queue is full.
@@ -99,7 +96,7 @@ impl Session {
 
     /// Queues a request. Returns false if the stream is not open yet.
     fn request(&self, packet: Vec<u8>) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if *state == SessionState::Idle {
             *state = SessionState::Waiting(Instant::now());
         }
@@ -144,19 +141,15 @@ impl GossipTransport {
 }
 
 impl Shared {
-    fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().expect("no code panics while it holds the sessions")
-    }
-
     /// Starts a gossip round. The library picks addresses without knowing which of them can be dialed. If this one has no open
     /// stream, another peer gets the request too. Otherwise a peer behind NAT would lose most of its rounds, and look dead.
     fn request(self: &Arc<Self>, to: SocketAddr, packet: Vec<u8>) {
         if self.session_to(to).is_some_and(|session| session.request(packet.clone())) {
             return;
         }
-        let sessions = self.sessions();
+        let sessions = self.sessions.lock();
         let newest = sessions.open.values().filter_map(|sessions| sessions.last());
-        let idle = newest.filter(|session| *session.state() == SessionState::Idle && !session.has_failed());
+        let idle = newest.filter(|session| *session.state.lock() == SessionState::Idle && !session.has_failed());
         if let Some(substitute) = idle.choose(&mut rand::rng()) {
             substitute.request(packet);
         }
@@ -164,7 +157,7 @@ impl Shared {
 
     /// Returns the session for an address, and starts one if the last has failed.
     fn session_to(self: &Arc<Self>, to: SocketAddr) -> Option<Session> {
-        let dialed = &mut self.sessions().dialed;
+        let dialed = &mut self.sessions.lock().dialed;
         if let Some(session) = dialed.get(&to).filter(|session| !session.has_failed()) {
             return Some(session.clone());
         }
@@ -206,7 +199,7 @@ impl Shared {
     /// Sends and receives packets until the stream fails or becomes idle.
     async fn run(&self, stream: Stream, session: Session, mut packets: mpsc::Receiver<Vec<u8>>) {
         let peer = stream.peer().clone();
-        *session.state() = SessionState::Idle;
+        *session.state.lock() = SessionState::Idle;
         self.register(peer.clone(), session.clone());
         let (mut sender, receiver) = stream.split();
         let write = async {
@@ -222,7 +215,7 @@ impl Shared {
 
     /// Records an open session. If the peer has too many, the oldest is cancelled.
     fn register(&self, peer: NodeId, session: Session) {
-        let open = &mut self.sessions().open;
+        let open = &mut self.sessions.lock().open;
         open.retain(|_, sessions| {
             sessions.retain(|session| !session.queue.is_closed());
             !sessions.is_empty()
@@ -243,7 +236,7 @@ impl Shared {
             let Ok(message) = ChitchatMessage::deserialize(&mut packet.bytes.as_slice()) else {
                 return tracing::warn!(%peer, "invalid gossip packet, stream closed");
             };
-            *session.state() = SessionState::Idle;
+            *session.state.lock() = SessionState::Idle;
             // This blocks while the inbound queue is full. QUIC flow control then slows down the sender, whose own queue drops
             // packets.
             if self.inbound.send((session.clone(), message)).await.is_err() {

@@ -5,8 +5,9 @@
 //! needs no further check.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -22,7 +23,7 @@ static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 /// offered TLS to this process. Otherwise an attacker could strip the offer and read all later traffic.
 pub(super) fn is_used(spec: &DatabaseSpec, is_offered: bool) -> Result<bool, Error> {
     let address = format!("{}:{}", spec.host, spec.port);
-    let mut offered = OFFERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut offered = OFFERED.lock();
     match spec.tls {
         TlsMode::Disabled => Ok(false),
         _ if is_offered => {

@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -262,7 +263,7 @@ impl Refusals {
 
     /// If a line may be logged now, returns how many lines were suppressed.
     fn admit(&self, code: ErrorCode, now: Instant) -> Option<u64> {
-        let mut by_code = self.by_code.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_code = self.by_code.lock();
         match by_code.get_mut(&code) {
             Some((last, held_back)) if now.duration_since(*last) < QUIET => {
                 *held_back += 1;

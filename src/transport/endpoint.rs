@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::select_ok;
+use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -283,7 +284,7 @@ impl Endpoint {
         let (peer, connection) = match self.shared.links.dialed_at(addr) {
             Some(found) => found,
             None => {
-                let client = self.client().clone();
+                let client = self.shared.client.lock().clone();
                 let connecting = self.shared.endpoint.connect_with(client, addr, SERVER_NAME);
                 let connecting = connecting.map_err(|error| match error {
                     quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
@@ -301,11 +302,6 @@ impl Endpoint {
         Ok(connection)
     }
 
-    fn client(&self) -> MutexGuard<'_, quinn::ClientConfig> {
-        // Poisoning can be ignored, because the configuration is replaced in one step.
-        self.shared.client.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Switches to another key of the same cluster. New connections present and require its certificates; existing connections
     /// are kept.
     ///
@@ -315,7 +311,7 @@ impl Endpoint {
         let Shared { congestion, windows, .. } = &*self.shared;
         let (client, server) = quic::configs(key, self.node_id(), *congestion, *windows)?;
         self.shared.endpoint.set_server_config(Some(server));
-        *self.client() = client;
+        *self.shared.client.lock() = client;
         Ok(())
     }
 

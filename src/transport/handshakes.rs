@@ -8,7 +8,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Concurrent handshakes allowed without address validation. Estimated for a whole cluster starting at once.
 const UNPROVEN_MAX: usize = 32;
@@ -63,7 +65,7 @@ pub(super) struct Handshake {
 impl Handshakes {
     /// Decides how to handle an initial packet from `addr`. `is_proven` means that the sender has answered a Retry.
     pub(super) fn admit(&self, addr: SocketAddr, is_proven: bool) -> Admission {
-        let mut counts = lock(&self.shared);
+        let mut counts = self.shared.lock();
         if !is_proven && counts.strangers + counts.members >= UNPROVEN_MAX {
             return Admission::Prove;
         }
@@ -95,7 +97,7 @@ impl Handshakes {
 
     /// Records that this peer connected to the address, and that the other end presented the cluster key.
     pub(super) fn reached(&self, addr: SocketAddr) {
-        lock(&self.shared).remember(addr);
+        self.shared.lock().remember(addr);
     }
 }
 
@@ -111,13 +113,13 @@ impl Counts {
 impl Handshake {
     /// Records that the other side presented the cluster key.
     pub(super) fn succeeded(self) {
-        lock(&self.shared).remember(self.addr);
+        self.shared.lock().remember(self.addr);
     }
 }
 
 impl Drop for Handshake {
     fn drop(&mut self) {
-        let mut counts = lock(&self.shared);
+        let mut counts = self.shared.lock();
         if self.is_member {
             counts.members -= 1;
             return;
@@ -131,11 +133,6 @@ impl Drop for Handshake {
             }
         }
     }
-}
-
-fn lock(shared: &Mutex<Counts>) -> MutexGuard<'_, Counts> {
-    // Poisoning can be ignored, because each update is a single step.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -196,6 +193,6 @@ mod tests {
         handshakes.reached(addr(7777));
         assert!(matches!(handshakes.admit(addr(7777), true), Admission::Begin(_)));
         drop((unproven, begun, members));
-        assert!(lock(&handshakes.shared).by_machine.is_empty());
+        assert!(handshakes.shared.lock().by_machine.is_empty());
     }
 }

@@ -4,9 +4,10 @@
 //! (`actors::tasks::link_rates`), through the stream's `send_window`.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -52,7 +53,7 @@ impl LinkControl {
     }
 
     pub(crate) fn choose(&self, algorithm: Congestion) {
-        *self.algorithm.lock().unwrap_or_else(PoisonError::into_inner) = algorithm;
+        *self.algorithm.lock() = algorithm;
     }
 
     pub(crate) fn write_lock(&self) -> Arc<Mutex<()>> {
@@ -60,7 +61,7 @@ impl LinkControl {
     }
 
     fn algorithm(&self) -> Congestion {
-        *self.algorithm.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.algorithm.lock()
     }
 }
 

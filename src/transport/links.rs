@@ -7,8 +7,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::{Mutex, MutexGuard};
 use quinn::Connection;
 use tokio_util::sync::DropGuard;
 
@@ -156,8 +157,7 @@ impl Links {
 
     /// Locks the state, and removes the connections that have closed.
     fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning can be ignored, because a panic between operations leaves the state consistent.
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.open.retain(|link| link.connection.close_reason().is_none());
         state
     }

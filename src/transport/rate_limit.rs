@@ -6,9 +6,10 @@
 //! during the wait is therefore sent in one frame. Senders get their turns in call order, and a new rate applies to waiting
 //! senders immediately.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ impl RateLimit {
     /// Changes the rate now, for waiting senders too.
     pub fn set_rate(&self, rate: u64) {
         let now = self.now();
-        self.lock().set_rate(rate, now);
+        self.bucket.lock().set_rate(rate, now);
         self.rate.send_if_modified(|known| std::mem::replace(known, rate) != rate);
     }
 
@@ -60,7 +61,7 @@ impl RateLimit {
         let first = Arc::clone(&self.line).lock_owned().await;
         let mut rate = self.rate.subscribe();
         loop {
-            let wait = self.lock().wait(self.now());
+            let wait = self.bucket.lock().wait(self.now());
             if wait.is_zero() {
                 return SendPermit {
                     _first_in_line: Some(first),
@@ -77,15 +78,11 @@ impl RateLimit {
     /// Charges bytes that are being sent now, whether or not the caller holds a permit.
     pub fn charge(&self, bytes: u64) {
         let now = self.now();
-        let _paid_by_the_next_turn = self.lock().take(bytes, now);
+        let _paid_by_the_next_turn = self.bucket.lock().take(bytes, now);
     }
 
     fn now(&self) -> Duration {
         self.started_at.elapsed()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

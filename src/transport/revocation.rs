@@ -4,8 +4,9 @@
 //! stream. The list comes from `actors::access`.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError};
 use tokio_util::sync::CancellationToken;
 
@@ -33,12 +34,12 @@ struct FilterState {
 
 impl RevocationFilter {
     pub fn list(&self) -> RevocationList {
-        self.state().list.clone()
+        self.0.lock().list.clone()
     }
 
     /// Replaces the revocation list, and closes the open connections of revoked peers.
     pub fn set_list(&self, list: RevocationList) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         for connection in state.admitted.iter().filter_map(Weak::upgrade) {
             close_if_revoked(&connection, &list);
         }
@@ -47,7 +48,7 @@ impl RevocationFilter {
 
     /// Returns the peer names in the peer keys that these nodes used to connect. Unlike names in gossip, these cannot be forged.
     pub fn key_names(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<String> {
-        let open: Vec<Arc<Connection>> = self.state().admitted.iter().filter_map(Weak::upgrade).collect();
+        let open: Vec<Arc<Connection>> = self.0.lock().admitted.iter().filter_map(Weak::upgrade).collect();
         let of_nodes = open
             .iter()
             .filter(|connection| peer_of(connection).is_ok_and(|node| nodes.contains(&node)));
@@ -61,14 +62,14 @@ impl RevocationFilter {
 
     /// Waits until this peer learns that it has been revoked.
     pub async fn revoked(&self) {
-        let revoked = self.state().revoked.clone();
+        let revoked = self.0.lock().revoked.clone();
         revoked.cancelled().await;
     }
 
     /// Signals `revoked` if the other end closed the connection because this peer is revoked. This is ignored if the other end
     /// is itself revoked, because a revoked peer could otherwise shut down cluster members.
     pub(super) fn on_close(&self, connection: &Connection) {
-        let state = self.state();
+        let state = self.0.lock();
         let is_refusal = matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(close)) if close.error_code == CLOSED_AS_REVOKED);
         if is_refusal && !close_if_revoked(connection, &state.list) {
             state.revoked.cancel();
@@ -80,7 +81,7 @@ impl RevocationFilter {
     /// # Errors
     /// [`TransportError::Revoked`]; the connection is closed.
     pub(super) fn admit(&self, connection: Connection) -> Result<Arc<Connection>, TransportError> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if close_if_revoked(&connection, &state.list) {
             let addr = connection.remote_address();
             return Err(TransportError::Revoked { addr });
@@ -89,11 +90,6 @@ impl RevocationFilter {
         state.admitted.retain(|admitted| admitted.strong_count() > 0);
         state.admitted.push(Arc::downgrade(&connection));
         Ok(connection)
-    }
-
-    fn state(&self) -> MutexGuard<'_, FilterState> {
-        // Each field is valid at every step, so a panic leaves nothing half done.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! The sending half of every stream consults it before each write. All streams of a connection compute the same values.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quinn::Connection;
 use quinn::congestion::Controller;
 
@@ -57,7 +58,7 @@ impl SendWindow {
     /// QUIC's priorities order only the data that is already buffered, so it could otherwise lose the race for space indefinitely.
     pub(crate) fn write<T>(&mut self, is_urgent: bool, write: impl FnOnce() -> T) -> T {
         let lock = Arc::clone(&self.write_lock);
-        let _writing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock.lock();
         self.adjust();
         if !is_urgent {
             return write();

@@ -6,9 +6,10 @@
 //! counted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -89,11 +90,7 @@ impl AuditLog {
     /// entries are rate-limited.
     pub async fn write(&self, mut entry: AuditEntry, is_anonymous: bool) {
         if is_anonymous {
-            let admitted = self
-                .refusals
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .admit(Instant::now());
+            let admitted = self.refusals.lock().admit(Instant::now());
             let Some(left_out) = admitted else { return };
             entry.left_out = left_out;
         }
@@ -128,7 +125,7 @@ impl AuditLog {
             entry.refused.is_empty()
         );
         let is_flood = {
-            let mut recent = self.peer_requests.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut recent = self.peer_requests.lock();
             if recent.get(&request).is_some_and(|at| at.elapsed() < REPETITION_DELAY) {
                 return;
             }
@@ -148,7 +145,7 @@ impl AuditLog {
     /// Counts a change against the caller's rate limit, and returns whether the change is allowed.
     pub fn admits_change(&self, caller: &Caller) -> bool {
         let now = Instant::now();
-        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.changes.lock();
         let new = || RateLimiter::new(CHANGE_BURST, CHANGE_DELAY, now);
         caller.has_role(Role::Admin)
             || changes
@@ -160,7 +157,7 @@ impl AuditLog {
 
     /// Returns the number of the newest entry that this log has from each peer.
     pub fn seen(&self) -> AuditSeen {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.seen.lock().clone()
     }
 
     /// Returns the entries that are newer than `seen`, up to `bytes_max` bytes.
@@ -196,7 +193,7 @@ impl AuditLog {
 
     /// Records that entry `number` of `node` is on disk.
     fn mark_stored(&self, node: NodeId, number: u64) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let newest = seen.entry(node).or_default();
         *newest = number.max(*newest);
     }

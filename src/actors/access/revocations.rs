@@ -1,7 +1,8 @@
 //! This peer's list of revoked peers. The list is stored on disk and enforced at the QUIC endpoint.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -37,7 +38,7 @@ impl Revocations {
     pub async fn change(&self, change: impl FnOnce(&mut RevocationList) + Send + 'static) -> Result<(), StoreError> {
         let Self { store, filter, stored } = self.clone();
         let changing = spawn_blocking(move || {
-            let mut stored = stored.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut stored = stored.lock();
             let mut list = filter.list();
             change(&mut list);
             if list != *stored {

@@ -6,7 +6,9 @@
 //! record can hold.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::core::ids::JobName;
 use crate::core::job::failure::{Cause, Move, merge_moves};
@@ -45,7 +47,7 @@ pub(crate) struct BackgroundWrites(Arc<Mutex<BTreeMap<JobName, PendingWrites>>>)
 impl BackgroundWrites {
     /// Adds a write. A claim replaces the job's pending claim if it is newer, and a failure replaces the pending failure.
     pub(crate) fn add(&self, job: JobName, write: BackgroundWrite) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let of_job = all.entry(job).or_default();
         match write {
             BackgroundWrite::Claim(claim) => {
@@ -59,7 +61,7 @@ impl BackgroundWrites {
 
     /// Requeues a write that failed, unless a newer write of the same kind has been added since.
     pub(crate) fn requeue(&self, job: JobName, write: BackgroundWrite) {
-        let has_failure = self.lock().get(&job).is_some_and(|of_job| of_job.failure.is_some());
+        let has_failure = self.0.lock().get(&job).is_some_and(|of_job| of_job.failure.is_some());
         if !(has_failure && matches!(write, BackgroundWrite::Failed { .. })) {
             self.add(job, write);
         }
@@ -67,7 +69,7 @@ impl BackgroundWrites {
 
     /// Removes and returns all pending writes. For each job, the claim comes first and the failure last.
     pub(crate) fn take(&self) -> Vec<(JobName, BackgroundWrite)> {
-        let all = std::mem::take(&mut *self.lock());
+        let all = std::mem::take(&mut *self.0.lock());
         let in_order = |(job, of_job): (JobName, PendingWrites)| {
             let claim = of_job.claim.map(BackgroundWrite::Claim).into_iter();
             let moves = of_job.moves.into_iter().map(|made| BackgroundWrite::Moved(Box::new(made)));
@@ -78,12 +80,7 @@ impl BackgroundWrites {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobName, PendingWrites>> {
-        // A poisoned lock is safe to use, because a panic cannot leave an entry partially updated.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().is_empty()
     }
 }
 

@@ -5,7 +5,9 @@
 //! (`config::link_limits`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::config::link_limits::{LinkLimit, LinkLimits};
 use crate::transport::rate_limit::RateLimit;
@@ -49,8 +51,7 @@ impl LinkRates {
         if rate_bytes == 0 {
             return None;
         }
-        // A poisoned lock is safe to use, because the only change to the map is inserting a single entry.
-        let mut limits = self.limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limits = self.limits.lock();
         let limit = limits
             .entry(datacenter.to_owned())
             .or_insert_with(|| RateLimit::new(rate_bytes));

@@ -4,9 +4,10 @@
 //! restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -199,7 +200,7 @@ impl Verifications {
         match order {
             Some(order) => self.start(peer, job, &spec, order).await.map(Some),
             None => {
-                let known = self.lock().get(&job).map(Comparison::current_report);
+                let known = self.reports.lock().get(&job).map(Comparison::current_report);
                 match known {
                     Some(report) => Ok(Some(report)),
                     None => Ok(read_report(&Ownership::new(spec.require_mysql("`peer verify`")?), &job)
@@ -213,6 +214,7 @@ impl Verifications {
     async fn start(&self, peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
         let _starting = self.starting.lock().await;
         let running = self
+            .reports
             .lock()
             .get(&job)
             .filter(|known| known.is_running())
@@ -267,7 +269,7 @@ impl Verifications {
             report: receiver,
             stop: stop.clone(),
         };
-        self.lock().insert(job.clone(), comparison);
+        self.reports.lock().insert(job.clone(), comparison);
         let query_source = self.query_source(peer, spec);
         let args = VerifyArgs {
             tables,
@@ -295,7 +297,10 @@ impl Verifications {
             let ended = sender.subscribe();
             if run(peer.clone(), &job, args, target, sender, stop).await {
                 // The report is saved on the target and later requests read it from there, so drop the copy in memory.
-                known.lock().retain(|_, comparison| !comparison.report.same_channel(&ended));
+                known
+                    .reports
+                    .lock()
+                    .retain(|_, comparison| !comparison.report.same_channel(&ended));
             }
             publish_verdict(&peer, &job, &ended).await;
         });
@@ -365,11 +370,6 @@ impl Verifications {
             Response::Refused { fault } => Err(fault.into_inner().into()),
             _ => Err(gone()),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, Comparison>> {
-        // A poisoned lock is safe to use, because a panic cannot leave an entry partially updated.
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,9 @@
 //! no decisions.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ impl SinkMeter {
 
     /// Records that the fence was acquired, and the progress stored on the target.
     pub fn acquired(&self, epoch: Epoch, progress: &Progress) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.status.epoch = epoch;
         state.is_started = !progress.is_fresh();
         state.status.source_uuid.clone_from(&progress.source_uuid);
@@ -141,17 +141,17 @@ impl SinkMeter {
     }
 
     pub fn conflicts(&self, conflicts: u64) {
-        self.lock().status.totals.conflicts = conflicts;
+        self.state.lock().status.totals.conflicts = conflicts;
     }
 
     /// Records which peer is asked to run the source task.
     pub fn source(&self, source: NodeId) {
-        self.lock().status.source = Some(source);
+        self.state.lock().status.source = Some(source);
     }
 
     /// Records why the flow is stalled, with the error code if there is one. The source's next heartbeat clears it.
     pub fn set_stalled(&self, source: Option<NodeId>, reason: Redactable, code: Option<ErrorCode>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.status.source = source;
         state.status.reason_code = code;
         state.status.reason = Some(reason);
@@ -160,7 +160,7 @@ impl SinkMeter {
 
     /// Sets or clears the cause of a stall. Unlike a reason set by [`Self::set_stalled`], it is not cleared by heartbeats.
     pub fn set_cause(&self, source: StallSource, cause: Option<Redactable>) {
-        let causes = &mut self.lock().causes;
+        let causes = &mut self.state.lock().causes;
         match cause {
             Some(cause) => causes.insert(source, cause),
             None => causes.remove(&source),
@@ -169,19 +169,19 @@ impl SinkMeter {
 
     /// Records a received batch, with its compressed and uncompressed sizes.
     pub fn batch(&self, bytes_wire: u64, bytes_raw: u64) {
-        let totals = &mut self.lock().status.totals;
+        let totals = &mut self.state.lock().status.totals;
         totals.bytes_wire += bytes_wire;
         totals.bytes_raw += bytes_raw;
     }
 
     pub fn queued(&self, queue: Depth) {
-        self.lock().queue = queue;
+        self.state.lock().queue = queue;
     }
 
     /// Records the arrival of a transaction's last part. If the transaction ends a prepared XA transaction, `prepared` is the
     /// GTID of that XA transaction.
     pub fn received(&self, gtid: &TransactionId, prepared: Option<&TransactionId>, commit_us: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.waits_since.is_none() {
             state.waits_since = Some(self.now());
         }
@@ -193,7 +193,7 @@ impl SinkMeter {
 
     pub fn heartbeat(&self, executed: TransactionSet, source_now_us: u64) {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.last_heartbeat = Some(now);
         state.source_now_us = source_now_us;
         (state.status.reason, state.status.reason_code) = (None, None);
@@ -207,13 +207,13 @@ impl SinkMeter {
 
     /// Records the prepared XA transactions that are pending on the source.
     pub fn prepared(&self, waiting: Option<PreparedWait>) {
-        self.lock().prepared = waiting;
+        self.state.lock().prepared = waiting;
     }
 
     /// Records how much of a large transaction is applied; `None` if it has ended or was aborted.
     pub fn set_large_transaction(&self, transaction: Option<LargeTransaction>) {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         if transaction.is_some() {
             state.moved_at = now;
         }
@@ -234,24 +234,24 @@ impl SinkMeter {
 
     fn announce(&self, what: Option<Activity>) {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let since = state.work.as_ref().map_or(now, |(_, since)| *since);
         state.work = what.map(|what| (what, since));
     }
 
     pub(crate) fn set_writer_limit(&self, limit: Option<WriterLimit>) {
-        self.lock().status.writer_limit = limit;
+        self.state.lock().status.writer_limit = limit;
     }
 
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
     pub fn lock_wait(&self, found: Option<LockWait>) {
-        self.lock().lock_wait = found;
+        self.state.lock().lock_wait = found;
     }
 
     /// Whether work on the target has been pending for at least `BUSY_AFTER` without completing.
     pub fn is_waiting_for_target(&self) -> bool {
         let now = self.now();
-        let state = self.lock();
+        let state = self.state.lock();
         let since = state.work.as_ref().map(|(_, since)| *since).or(state.waits_since);
         since.is_some_and(|since| now.saturating_sub(since) >= BUSY_AFTER)
     }
@@ -259,19 +259,20 @@ impl SinkMeter {
     /// Returns whether heartbeats are arriving from the source.
     pub fn is_source_healthy(&self) -> bool {
         let now = self.now();
-        self.lock()
+        self.state
+            .lock()
             .last_heartbeat
             .is_some_and(|at| now.saturating_sub(at) < HEALTHY_SILENCE_MAX)
     }
 
     /// Records the `Progress::source_uuid` of the job's first commit.
     pub fn set_first_source(&self, source_uuid: &str) {
-        source_uuid.clone_into(&mut self.lock().status.source_uuid);
+        source_uuid.clone_into(&mut self.state.lock().status.source_uuid);
     }
 
     /// Records the start of a job without saved progress. `executed` is the start position, and `copy` is what will be copied.
     pub fn started(&self, executed: &TransactionSet, copy: &[CopyRow]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_started = true;
         state.received.union(executed);
         state.applied.union(executed);
@@ -282,13 +283,13 @@ impl SinkMeter {
 
     /// Records the scope that was used to create and copy the target's tables.
     pub fn scope(&self, scope: Option<&JobScope>) {
-        self.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
+        self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
     }
 
     /// Records transactions that contain no changes for the job. Only their position has to be committed.
     pub fn record_empty(&self, transactions: usize, added: &TransactionSet) {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.applied.union(added);
         self.feed.add_applied(added);
         state.lag.applied(transactions, &state.applied, now);
@@ -300,7 +301,7 @@ impl SinkMeter {
     /// `transactions`.
     pub fn committed(&self, group: Committed<'_>) {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.applied.union(group.added);
         self.feed.add_applied(group.added);
         state.lag.applied(group.transactions, &state.applied, now);
@@ -322,16 +323,16 @@ impl SinkMeter {
     pub fn written(&self, group: &Group, tables: &GroupTables) {
         let now = self.now();
         self.feed.written(group, tables);
-        self.lock().row_by_row.record(group, tables, now);
+        self.state.lock().row_by_row.record(group, tables, now);
     }
 
     /// Returns why the copy must wait; `None` if it can continue.
     pub fn copy_held(&self) -> Option<CopySuspension> {
-        self.lock().copy_held(self.now())
+        self.state.lock().copy_held(self.now())
     }
 
     pub fn copied(&self, row: &CopyRow) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(found) = state.table(&row.table) {
             *found = table(row);
         }
@@ -340,7 +341,7 @@ impl SinkMeter {
 
     /// Forgets the data that was received but not committed, because its stream has ended.
     pub fn forget_received(&self) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.received.clone_from(&state.applied);
         state.lag.forget_received();
         state.last_heartbeat = None;
@@ -355,13 +356,13 @@ impl SinkMeter {
 
     /// Returns the applied GTIDs; `None` if this flow has seen no progress.
     pub(super) fn committed_position(&self) -> Option<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.is_started.then(|| state.applied.to_string())
     }
 
     /// Returns the committed position, to be reported to the source.
     pub fn durable(&self) -> DurablePosition {
-        let state = self.lock();
+        let state = self.state.lock();
         DurablePosition {
             executed: state.durable.to_string(),
             seq: state.durable_seq.0,
@@ -370,7 +371,7 @@ impl SinkMeter {
 
     pub fn status(&self) -> SinkStatus {
         let now = self.now();
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.rows.record(now, state.status.totals.rows);
         state.status.rows_per_s = state.rows.per_s().unwrap_or_default();
         state.status.copy_rows_per_s = state.copy_rate(now);
@@ -421,10 +422,6 @@ impl SinkMeter {
 
     fn now(&self) -> Duration {
         self.started_at.elapsed()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,10 @@
 //! comparison.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::core::apply::group::{Group, GroupTables};
@@ -63,77 +64,72 @@ impl Default for VerifyFeed {
 impl VerifyFeed {
     /// Records the transactions that the target has when the sink starts.
     pub fn set_start(&self, executed: &TransactionSet) {
-        self.lock().applied.executed.clone_from(executed);
+        self.state.lock().applied.executed.clone_from(executed);
     }
 
     /// Adds these transactions to the applied set.
     pub fn add_applied(&self, added: &TransactionSet) {
-        self.lock().applied.executed.union(added);
+        self.state.lock().applied.executed.union(added);
     }
 
     /// Records whether all known transactions have been applied.
     pub fn set_caught_up(&self, is_caught_up: bool) {
-        self.lock().applied.is_caught_up = is_caught_up;
+        self.state.lock().applied.is_caught_up = is_caught_up;
     }
 
     /// Returns the sink's current position. Comparisons poll this frequently, because `SinkStatus` is not updated often enough
     /// for them.
     pub fn applied(&self) -> Applied {
-        self.lock().applied.clone()
+        self.state.lock().applied.clone()
     }
 
     /// Records the rows of a group that has been written.
     pub fn written(&self, group: &Group, tables: &GroupTables) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.changes.record(group, tables, state.started_at.elapsed());
     }
 
     /// Sets how many changed rows are compared per second. With 0, no rows are recorded.
     pub fn set_rate(&self, rows_per_s: u64) {
-        self.lock().changes.set_rate(rows_per_s);
+        self.state.lock().changes.set_rate(rows_per_s);
     }
 
     /// Removes and returns the keys of rows that changed at least `delay` ago, grouped by target table.
     pub fn due(&self, delay: Duration) -> BTreeMap<TableName, Vec<Key>> {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.changes.due(state.started_at.elapsed(), delay)
     }
 
     /// Updates the comparison results in the job's status.
     pub fn update_report(&self, change: impl FnOnce(&mut ContinuousReport)) {
-        change(self.lock().report.get_or_insert_default());
+        change(self.state.lock().report.get_or_insert_default());
     }
 
     /// Submits the report of a comparison that began at `started_at` and found all rows equal. Continuous verification uses the
     /// report to clear differences that it found earlier.
     pub fn offer_full_report(&self, proof: VerifyReport, started_at: Instant) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.proof = state.report.is_some().then_some((proof, started_at));
     }
 
     /// Takes the comparison submitted with `offer_full_report`; `None` if there is no new one.
     pub fn take_full_report(&self) -> Option<(VerifyReport, Instant)> {
-        self.lock().proof.take()
+        self.state.lock().proof.take()
     }
 
     /// Clears the state when continuous verification is turned off for the job.
     pub fn clear(&self) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.report = None;
         state.changes.set_rate(0);
     }
 
     /// Returns the results of continuous verification; `None` if it is not enabled.
     pub fn report(&self) -> Option<ContinuousReport> {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut report = state.report.clone()?;
         report.changed.seen = state.changes.seen();
         Some(report)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Poisoning is ignored: at worst, a panic leaves inaccurate counts.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -145,7 +141,7 @@ impl VerifyFeeds {
     /// Creates the feed for a starting sink. The feed stays registered until its last clone is dropped.
     pub fn begin(&self, job: &JobId) -> VerifyFeed {
         let feed = VerifyFeed::default();
-        let mut feeds = self.lock();
+        let mut feeds = self.0.lock();
         feeds.retain(|_, known| known.strong_count() > 0);
         feeds.insert(job.clone(), Arc::downgrade(&feed.state));
         feed
@@ -153,19 +149,14 @@ impl VerifyFeeds {
 
     /// Returns the jobs whose sinks are running on this peer.
     pub fn jobs(&self) -> Vec<JobId> {
-        let feeds = self.lock();
+        let feeds = self.0.lock();
         let running = feeds.iter().filter(|(_, known)| known.strong_count() > 0);
         running.map(|(job, _)| job.clone()).collect()
     }
 
     /// Returns the feed of the job's sink; `None` if that sink is not running on this peer.
     pub fn get(&self, job: &JobId) -> Option<VerifyFeed> {
-        let state = self.lock().get(job)?.upgrade()?;
+        let state = self.0.lock().get(job)?.upgrade()?;
         Some(VerifyFeed { state })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, Weak<Mutex<State>>>> {
-        // Poisoning is ignored: a panic cannot leave a partial entry.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

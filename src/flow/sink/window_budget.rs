@@ -3,7 +3,9 @@
 //! It is created once per peer from `limits.memory`. `flow::sink::receiver` draws on it when the initial window is too small to
 //! keep its link busy, and returns its share when the stream ends.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The remaining bytes of the budget, shared by all clones.
 #[derive(Clone, Debug)]
@@ -33,8 +35,7 @@ impl WindowBudget {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut u64) -> T) -> T {
-        // A panic cannot leave a plain number half written, so a poisoned lock is safe to use.
-        work(&mut self.left.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.left.lock())
     }
 }
 

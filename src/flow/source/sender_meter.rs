@@ -2,8 +2,7 @@
 //!
 //! `flow::source::sender` writes it. The source task's publisher reads it every second, even while the sender is stalled.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::core::job::status::SenderWaitTimes;
@@ -38,7 +37,7 @@ impl SenderMeter {
     /// Awaits `wait` and records how long it took. If the future is cancelled, the clock keeps running, which is harmless because
     /// the task is then ending.
     pub async fn timed<T>(&self, obstacle: WaitReason, wait: impl Future<Output = T>) -> T {
-        let set = |is_waiting| self.lock()[obstacle as usize].set(self.started_at.elapsed(), is_waiting);
+        let set = |is_waiting| self.clocks.lock()[obstacle as usize].set(self.started_at.elapsed(), is_waiting);
         set(true);
         let done = wait.await;
         set(false);
@@ -47,17 +46,17 @@ impl SenderMeter {
 
     /// Reads the clocks. `queue_bytes` is the size of the sender's backlog.
     pub fn read(&self, queue_bytes: u64) -> SenderWaitTimes {
-        let [credit, rate, link] = self.lock().each_mut().map(|clock| clock.read(self.started_at.elapsed()));
+        let [credit, rate, link] = self
+            .clocks
+            .lock()
+            .each_mut()
+            .map(|clock| clock.read(self.started_at.elapsed()));
         SenderWaitTimes {
             queue_bytes,
             credit,
             rate,
             link,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, [WaitClock; 3]> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,10 @@
 //! used by `actors::verify::runs`. Connecting takes longer than most requests. The pool is small, because a server's
 //! limited connections belong to its applications.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::DatabaseSpec;
@@ -104,7 +105,7 @@ impl DigesterPool {
     /// Returns a connection to the pool, or closes it if the pool is full. Do not call this after an error, because a reply may
     /// still be pending.
     pub(crate) fn release(&self, lent: PooledDigester) {
-        let mut idle = self.lock();
+        let mut idle = self.0.lock();
         if idle.all.iter().filter(|known| known.spec == lent.spec).count() >= IDLE_READERS_MAX {
             return;
         }
@@ -119,7 +120,7 @@ impl DigesterPool {
     }
 
     fn take(&self, spec: &DatabaseSpec) -> Option<IdleReader> {
-        let mut idle = self.lock();
+        let mut idle = self.0.lock();
         let at = idle.all.iter().rposition(|known| known.spec == *spec)?;
         Some(idle.all.remove(at))
     }
@@ -128,17 +129,12 @@ impl DigesterPool {
     async fn close_idle(self) {
         loop {
             sleep(IDLE_MAX).await;
-            let mut idle = self.lock();
+            let mut idle = self.0.lock();
             idle.all.retain(|known| known.since.elapsed() < IDLE_MAX);
             if idle.all.is_empty() {
                 idle.is_watched = false;
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, IdleDigesters> {
-        // Poisoning can be ignored, because nothing panics while the lock is held.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

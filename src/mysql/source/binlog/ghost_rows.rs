@@ -4,7 +4,9 @@
 //! The counts live as long as one subscription. A ghost table that was created before the subscription began has no count.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::core::row::change::Change;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
@@ -19,13 +21,9 @@ pub(crate) const GHOST: SchemaId = SchemaId(u32::MAX - 1);
 pub(crate) struct GhostRows(Arc<Mutex<HashMap<TableName, i64>>>);
 
 impl GhostRows {
-    fn counts(&self) -> MutexGuard<'_, HashMap<TableName, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts counting rows if `ddl` creates a ghost table. If `ddl` swaps a ghost table in, returns that table's row count.
     pub(crate) fn follow(&self, ddl: &Ddl, catalog: &Catalog) -> Option<u64> {
-        let mut counts = self.counts();
+        let mut counts = self.0.lock();
         counts.retain(|ghost, _| catalog.ghost(ghost).is_some());
         match ddl.steps.last()? {
             DdlStep::Catalog(CatalogChange::GhostCreated { ghost, .. }) => {
@@ -42,13 +40,13 @@ impl GhostRows {
             let (before, after) = change.images();
             i64::from(after.is_some()) - i64::from(before.is_some())
         };
-        if let Some(count) = self.counts().get_mut(ghost) {
+        if let Some(count) = self.0.lock().get_mut(ghost) {
             *count += changes.iter().map(growth).sum::<i64>();
         }
     }
 
     /// Stops counting for a ghost table whose rows cannot be decoded.
     pub(crate) fn forget(&self, ghost: &TableName) {
-        self.counts().remove(ghost);
+        self.0.lock().remove(ghost);
     }
 }

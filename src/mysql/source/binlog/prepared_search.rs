@@ -5,7 +5,8 @@
 //! reads whole binlog files with SHOW BINLOG EVENTS, newest first.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
@@ -37,7 +38,7 @@ pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<T
     let mut missing: BTreeMap<String, Option<TransactionId>> =
         open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
     let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());
-    if *NOT_FOUND.lock().unwrap_or_else(PoisonError::into_inner) == Some(question.clone()) {
+    if *NOT_FOUND.lock() == Some(question.clone()) {
         return Ok(None);
     }
     let mut found = TransactionSet::default();
@@ -58,7 +59,7 @@ pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<T
     if missing.is_empty() {
         return Ok(Some(found));
     }
-    *NOT_FOUND.lock().unwrap_or_else(PoisonError::into_inner) = Some(question);
+    *NOT_FOUND.lock() = Some(question);
     Ok(None)
 }
 
