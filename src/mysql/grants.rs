@@ -5,8 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::check::grants::schema_pattern;
 use crate::core::cutover::privileges::{AccountPrivileges, GLOBAL};
+use crate::core::sql::token::{Escapes, spanned, tokens};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -252,29 +255,39 @@ fn matches(pattern: &[char], name: &[char]) -> bool {
 
 /// Parses `GRANT a, b ON x TO …` or `REVOKE a ON x FROM …`. Returns `None` for role grants.
 fn parse(line: &str) -> Option<Line> {
-    let (is_revoked, rest, end) = match line.strip_prefix("GRANT ") {
-        Some(rest) => (false, rest, " TO "),
-        None => (true, line.strip_prefix("REVOKE ")?, " FROM "),
-    };
-    let (privileges, rest) = rest.split_once(" ON ")?;
-    let (object, grantee) = rest.split_once(end)?;
+    let mut tokens = spanned(line, Escapes::SingleQuoted).into_iter();
+    let (verb, verb_span) = tokens.next()?;
+    let is_revoked = verb.is_word("REVOKE");
+    if !is_revoked && !verb.is_word("GRANT") {
+        return None;
+    }
+    let (_, on) = tokens.find(|(token, _)| token.is_word("ON"))?;
+    let (_, to) = tokens.find(|(token, _)| token.is_word(if is_revoked { "FROM" } else { "TO" }))?;
     // A comma in a list of columns does not end the privilege.
     let mut depth = 0;
-    let privileges = privileges.split(|c| {
+    let privileges = line[verb_span.end..on.start].split(|c| {
         depth += i32::from(c == '(') - i32::from(c == ')');
         c == ',' && depth == 0
     });
-    // The account's name and its password hash are quoted, and can contain any text.
-    let options = grantee.rsplit(['\'', '`', '"']).next()?;
-    let grant_option = options.contains(" WITH GRANT OPTION").then_some("GRANT OPTION");
+    let grant_option = has_grant_option(&line[to.end..]).then_some("GRANT OPTION");
     Some(Line {
         is_revoked,
         privileges: privileges
             .chain(grant_option)
             .map(|privilege| privilege.trim().to_uppercase())
             .collect(),
-        object: object.to_owned(),
+        object: line[on.end..to.start].trim().to_owned(),
     })
+}
+
+/// Whether the clause `WITH GRANT OPTION` follows the account. The account's name and its password hash can contain any text, and
+/// not every server escapes quotes in them, so only the text after the last quote is read.
+fn has_grant_option(grantee: &str) -> bool {
+    let options = grantee.rsplit(['\'', '`', '"']).next().unwrap_or_default();
+    tokens(options, Escapes::Nowhere)
+        .iter()
+        .tuple_windows()
+        .any(|(with, grant, option)| with.is_word("WITH") && grant.is_word("GRANT") && option.is_word("OPTION"))
 }
 
 #[cfg(test)]
@@ -319,6 +332,23 @@ mod tests {
         assert_eq!(grants.scope("my_shop"), "`my\\_shop`.*");
         assert_eq!(Grants::new("p@h", [lines[1]]).scope("my_shop"), "`my_shop`.*");
         assert_eq!(Grants::default().scope("my_shop"), "`my\\_shop`.*");
+    }
+
+    #[test]
+    fn keywords_in_names_are_ignored() {
+        let has_option = |line| parse(line).unwrap().privileges.contains(&"GRANT OPTION".to_owned());
+        assert!(has_option("GRANT SELECT ON *.* TO `p`@`h` WITH GRANT OPTION"));
+        assert!(has_option(
+            "GRANT SELECT ON *.* TO 'o'brien'@'h' WITH GRANT OPTION MAX_USER_CONNECTIONS 5"
+        ));
+        assert!(!has_option("GRANT SELECT ON *.* TO `p WITH GRANT OPTION`@`h`"));
+        assert!(!has_option("GRANT SELECT ON *.* TO 'p' WITH GRANT OPTION #'@'h'"));
+        assert!(!has_option("GRANT SELECT ON `a TO b WITH GRANT OPTION`.* TO `p`@`h`"));
+
+        let line = parse("GRANT SELECT (`x ON y`), INSERT ON `a TO b`.`t` TO `p`@`h`").unwrap();
+        assert_eq!(line.privileges, ["SELECT (`X ON Y`)", "INSERT"]);
+        assert_eq!(line.object, "`a TO b`.`t`");
+        assert_eq!(parse("GRANT `a ON b`@`%` TO `p`@`h`"), None);
     }
 
     #[test]
