@@ -22,5 +22,6 @@ pub mod mysql;
 mod node;
 pub mod store;
 pub mod telemetry;
+mod timer;
 pub mod transport;
 pub mod wire;

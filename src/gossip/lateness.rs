@@ -7,8 +7,10 @@
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use crate::timer::ticker;
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// Minimum delay for a tick to count as late. It is below the 2 s delay at which a peer postpones nominations
@@ -24,8 +26,7 @@ pub struct LateTicks {
 
 /// Reports late ticks until cancelled.
 pub(crate) async fn watch_lateness(report: watch::Sender<LateTicks>, cancel: CancellationToken) {
-    let mut ticks = interval(PERIOD);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = ticker(PERIOD);
     let mut last = Instant::now();
     loop {
         tokio::select! {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::core::backoff::Backoff;
@@ -23,6 +23,7 @@ use crate::gossip::membership::{GOSSIP_COMPONENT, LocalFacts, MembershipConfig};
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
 use crate::telemetry::metrics::COMPONENT_FAILURES;
+use crate::timer::ticker;
 use crate::transport::endpoint::Endpoint;
 
 /// The threshold of the library's phi accrual failure detector, above which a peer is declared dead. `view` additionally requires
@@ -144,12 +145,9 @@ impl GossipRunner {
         };
         self.published.is_restarting.send_replace(false);
         let mut ended = pin!(handle.termination_watcher());
-        let mut polls = interval(self.config.interval / 2);
-        let mut calls = interval(CALL_PERIOD);
-        let mut link_checks = interval(LINK_PERIOD);
-        for ticks in [&mut polls, &mut calls, &mut link_checks] {
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        }
+        let mut polls = ticker(self.config.interval / 2);
+        let mut calls = ticker(CALL_PERIOD);
+        let mut link_checks = ticker(LINK_PERIOD);
         let own = Arc::clone(&self.own);
         loop {
             tokio::select! {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::core::ids::NodeId;
@@ -20,6 +20,7 @@ use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
 use crate::gossip::table_sync::{self, SharedJobTable};
 use crate::gossip::view::PeerFacts;
+use crate::timer::ticker;
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
 
@@ -122,8 +123,7 @@ pub async fn run(
     let mut rounds = Rounds::new(endpoint.node_id().clone());
     let mut failures = Failures::default();
     let facts = membership.facts();
-    let mut polls = interval(POLL_INTERVAL);
-    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = ticker(POLL_INTERVAL);
     let mut next_round = Instant::now() + rounds.pause();
     loop {
         tokio::select! {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -31,6 +31,7 @@ use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::now_us;
 use crate::kafka::owner::FencedWriter;
 use crate::kafka::publisher::Publisher;
+use crate::timer::ticker;
 
 /// Minimum interval between the starts of two commits, unless the group is full. It limits the load on the brokers (a guess).
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
@@ -132,8 +133,7 @@ impl<'a> KafkaApplier<'a> {
         mut items: ItemReceiver,
         stop: &CancellationToken,
     ) -> Result<Option<StreamEnd>, KafkaError> {
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticker(TICK);
         let end = loop {
             if self.job.ends_with_copy(self.owner.progress()) && self.owner.progress().is_copied() {
                 return Ok(None);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -24,6 +24,7 @@ use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, Serv
 use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
 use crate::mysql::credentials;
+use crate::timer::ticker;
 
 /// Interval at which the job table is checked and due probes are started. A job with a reach constraint cannot start until its
 /// databases have been probed, so a shorter interval starts such jobs sooner.
@@ -89,10 +90,8 @@ impl Prober {
     pub(crate) async fn run(&mut self, stop: CancellationToken) {
         // If this component was restarted, its earlier probes were cancelled, so stop waiting for their results.
         self.reach.cancel_probes();
-        let mut polls = interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut listings = interval(SECRETS_INTERVAL);
-        listings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = ticker(POLL_INTERVAL);
+        let mut listings = ticker(SECRETS_INTERVAL);
         // The running probes, at most `reach::CONCURRENT_PROBES_MAX`. Dropping the set aborts them when this task ends.
         let mut tries: JoinSet<(String, bool)> = JoinSet::new();
         loop {

@@ -35,6 +35,7 @@ use crate::flow::error::FlowError;
 use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::verify::comparison::{self, VerifyArgs, key_text};
+use crate::timer::ticker;
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,8 +56,7 @@ const DIFFERING_MAX: usize = 10_000;
 /// Runs continuous verification for each job that enables it and whose sink runs on this peer, until `stop` is cancelled.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut running: HashMap<JobId, (u64, AbortOnDropHandle<()>)> = HashMap::new();
-    let mut polls = interval(POLL_INTERVAL);
-    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = ticker(POLL_INTERVAL);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -130,8 +130,7 @@ impl ContinuousVerifier {
 
     /// Republishes the current results periodically, because a restart of the job's sink resets the status that it publishes.
     async fn republish_results(&self) {
-        let mut polls = interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = ticker(POLL_INTERVAL);
         loop {
             polls.tick().await;
             let now_ms = self.peer.wall_ms();
@@ -185,8 +184,7 @@ impl ContinuousVerifier {
 
     /// Compares each changed row `DELAY` after its change.
     async fn compare_changes(&self) {
-        let mut polls = interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = ticker(POLL_INTERVAL);
         let mut known = KnownTables::default();
         loop {
             polls.tick().await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -41,6 +41,7 @@ use crate::mysql::source::{session, tables};
 use crate::mysql::verify::comparison::{self, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::mysql::{credentials, preflight};
+use crate::timer::ticker;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -539,8 +540,7 @@ async fn run(
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
     let mut comparing = std::pin::pin!(compare_all(args, &target, job));
-    let mut ticks = interval(SAVE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = ticker(SAVE_INTERVAL);
     let ended = loop {
         tokio::select! {
             ended = &mut comparing => break ended,

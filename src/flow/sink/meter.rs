@@ -34,6 +34,7 @@ use crate::core::table::schema::TableName;
 use crate::flow::byte_channel::Depth;
 use crate::flow::sink::series::SinkSeries;
 use crate::flow::sink::verify_feed::VerifyFeed;
+use crate::timer::ticker;
 
 /// The lag above which the copy pauses, so that streamed changes take priority. A limit near one second would let the copy stall
 /// itself: the lag is measured once a second, and chunks in flight add to it.
@@ -403,8 +404,7 @@ impl SinkMeter {
     /// Publishes the status and metrics of `task` until `stop`, and then one last time.
     pub async fn publish(&self, task: &str, status: &watch::Sender<SinkStatus>, stop: CancellationToken) {
         let mut series = SinkSeries::new(task);
-        let mut tick = tokio::time::interval(PUBLISH_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut tick = ticker(PUBLISH_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,

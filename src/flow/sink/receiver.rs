@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
@@ -25,6 +25,7 @@ use crate::flow::error::FlowError;
 use crate::flow::sink::SinkFeedback;
 use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::window_budget::WindowShare;
+use crate::timer::ticker;
 use crate::transport::stream::{FrameReceiver, FrameSender};
 use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch, item_bytes};
 use crate::wire::error::WireError;
@@ -244,8 +245,7 @@ async fn acknowledge(
     let mut durable_seq = 0;
     let mut sent_rate = None;
     let mut is_copy_held = false;
-    let mut polls = tokio::time::interval(COPY_POLL_INTERVAL);
-    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = ticker(COPY_POLL_INTERVAL);
     let mut sent_at = Instant::now();
     let is_applier_gone = |_| FlowError::StageEnded(crate::flow::byte_channel::ChannelClosed);
     loop {

@@ -7,13 +7,14 @@ use std::future::Future;
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::Interval;
 
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::flow::error::FlowError;
 use crate::mysql;
 use crate::mysql::source::binlog::positions::END_OF_NO_LOG;
 use crate::mysql::source::binlog::reader::BinlogReader;
+use crate::timer::ticker;
 
 /// Reads the changes of one source in order, starting at a given position.
 pub(crate) trait ChangeReader {
@@ -57,9 +58,7 @@ pub(crate) struct IdleSource(Interval);
 
 impl IdleSource {
     pub(crate) fn new(heartbeat: Duration) -> Self {
-        let mut ticks = tokio::time::interval(heartbeat);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self(ticks)
+        Self(ticker(heartbeat))
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::check::circular;
@@ -50,6 +50,7 @@ use crate::mysql::stages::source_start::{self, SourceHistory, Start, schema_id};
 use crate::mysql::stages::{prerequisites, relay, source_watch};
 use crate::store::relay_log::RelayLog;
 use crate::store::spill::SpillFolder;
+use crate::timer::ticker;
 use crate::transport::rate_limit::RateLimit;
 use crate::transport::stream::Stream;
 use crate::wire::message::SourceToSink;
@@ -226,8 +227,7 @@ async fn publish(
     mut series: SenderWaitSeries,
     status: &watch::Sender<SourceStatus>,
 ) -> Infallible {
-    let mut ticks = tokio::time::interval(STATUS_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = ticker(STATUS_INTERVAL);
     loop {
         ticks.tick().await;
         let view = watches.view.borrow().clone();

@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::stream::transaction_set::PositionForm;
@@ -18,6 +17,7 @@ use crate::mysql::preflight::log_coverage;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::session::{self, check_server};
+use crate::timer::ticker;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEATS_PER_CHECK: u64 = 5;
@@ -55,9 +55,8 @@ async fn poll(
     form: PositionForm,
     out: &watch::Sender<SourceHeartbeat>,
 ) -> Result<Infallible, Error> {
-    let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+    let mut ticks = ticker(HEARTBEAT_INTERVAL);
     let mut count = 0_u64;
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         count += 1;
