@@ -371,7 +371,7 @@ impl Reader<'_> {
         );
         let group = section.text("group", "dba", &mut self.faults).map(|found| found.value);
         let role = section.text("group_role", "operator", &mut self.faults);
-        let group_role = role.as_ref().map_or(Some(Role::Operator), |found| Role::parse(&found.value));
+        let group_role = role.as_ref().map_or(Some(Role::Operator), |found| found.value.parse().ok());
         if let (None, Some(found)) = (group_role, &role) {
             let expected = "viewer, operator or admin";
             self.faults.invalid_text(found, expected, "group_role = \"operator\"");

@@ -3,6 +3,9 @@
 //! Called by `config::job`. A table rename cannot be skipped, because later rows would then have no well-defined target table.
 //! Schema changes can also be skipped by listing them in `[filter] skip`.
 
+use itertools::Itertools;
+use strum::VariantArray;
+
 use crate::config::document::{Located, Section, lookup_choice};
 use crate::config::fault_list::FaultList;
 use crate::core::ddl::policy::{DdlAction, DdlPolicy};
@@ -30,8 +33,8 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
     }
     for (word, found) in sink.text_map("on_ddl", EXAMPLE, faults).unwrap_or_default() {
         let fix = format!("on_ddl = {{ {word} = \"pause\" }}");
-        let Some(kind) = DdlKind::parse(&word) else {
-            let words = DdlKind::ALL.map(|(word, _)| word).join(", ");
+        let Ok(kind) = word.parse::<DdlKind>() else {
+            let words = DdlKind::VARIANTS.iter().map(|kind| kind.as_str()).join(", ");
             faults.value(&found, &format!("a policy for `{word}`"), &format!("one of {words}"), EXAMPLE);
             continue;
         };

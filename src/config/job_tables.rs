@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
+use strum::VariantArray;
 
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
@@ -297,14 +298,14 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
             "dml.delete" => Some(RowKind::Delete),
             _ => None,
         };
-        let ddl_kind = kind.value.strip_prefix("ddl.").and_then(DdlKind::parse);
+        let ddl_kind = kind.value.strip_prefix("ddl.").and_then(|word| word.parse().ok());
         match (row_kind, ddl_kind) {
             (Some(row_kind), _) if rows.contains(&row_kind) => {}
             (Some(row_kind), _) => rows.push(row_kind),
             (None, Some(ddl_kind)) => definitions.push((ddl_kind, kind)),
             (None, None) => {
-                let skippable = DdlKind::ALL.into_iter().filter(|(_, kind)| kind.can_be_skipped());
-                let words = skippable.map(|(word, _)| format!("ddl.{word}")).join(", ");
+                let skippable = DdlKind::VARIANTS.iter().filter(|kind| kind.can_be_skipped());
+                let words = skippable.map(|kind| format!("ddl.{}", kind.as_str())).join(", ");
                 let expected = format!("dml.insert, dml.update, dml.delete, {words}");
                 faults.invalid_text(&kind, &expected, "skip = [\"dml.delete\"]");
             }

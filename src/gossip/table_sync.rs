@@ -306,16 +306,10 @@ fn check_length(found: usize) -> Result<(), GossipError> {
 }
 
 fn unexpected(found: &TableSync, expected: &'static str) -> GossipError {
-    let found = match found {
-        TableSync::Root { .. } => "Root",
-        TableSync::Hashes { .. } => "Hashes",
-        TableSync::Want { .. } => "Want",
-        TableSync::Records { .. } => "Records",
-        TableSync::Done => "Done",
-        TableSync::HashesPart { .. } => "HashesPart",
-        TableSync::WantPart { .. } => "WantPart",
-    };
-    GossipError::Protocol { found, expected }
+    GossipError::Protocol {
+        found: found.into(),
+        expected,
+    }
 }
 
 async fn send(stream: &mut Stream, message: &TableSync) -> Result<(), GossipError> {

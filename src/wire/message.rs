@@ -374,7 +374,7 @@ pub struct GossipPacket {
 }
 
 /// Steps of comparing and exchanging job records.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, strum::IntoStaticStr)]
 pub enum TableSync {
     /// Hash over the whole table.
     Root {

@@ -77,7 +77,7 @@ fn role(text: &str) -> Result<Role, CommandError> {
         let fix = "--role viewer";
         CommandError::usage("role", &format!("`{text}`"), "viewer, operator or admin", fix)
     };
-    Role::parse(text).ok_or_else(unknown)
+    text.parse().map_err(|_| unknown())
 }
 
 fn jobs(text: &str) -> Result<JobPattern, CommandError> {

@@ -495,8 +495,7 @@ fn result(view: &PlanView) -> String {
 
 /// Returns the description of an impact. An unknown impact, sent by a newer peer, is returned unchanged.
 fn impact(word: &str) -> &str {
-    let known = Impact::ALL.into_iter().find(|impact| impact.as_str() == word);
-    known.map_or(word, |impact| impact.text())
+    word.parse().map_or(word, |impact: Impact| impact.text())
 }
 
 #[cfg(test)]

@@ -44,6 +44,8 @@ impl DdlPolicy {
 
 #[cfg(test)]
 mod tests {
+    use strum::VariantArray;
+
     use super::*;
 
     #[test]
@@ -63,8 +65,9 @@ mod tests {
 
     #[test]
     fn kind_names_match_in_text_and_json() {
-        for (word, kind) in DdlKind::ALL {
-            assert_eq!((DdlKind::parse(word), kind.as_str()), (Some(kind), word));
+        for &kind in DdlKind::VARIANTS {
+            let word = kind.as_str();
+            assert_eq!(word.parse(), Ok(kind));
             assert_eq!(serde_json::to_string(&kind).unwrap(), format!("\"{word}\""));
         }
     }

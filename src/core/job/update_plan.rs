@@ -84,7 +84,7 @@ pub(crate) enum UpdateBase {
 }
 
 /// The impact of a change, from least to most disruptive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::EnumString, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(crate) enum Impact {
     /// The change takes effect without stopping anything.
@@ -99,9 +99,6 @@ pub(crate) enum Impact {
 }
 
 impl Impact {
-    /// All impacts, least disruptive first.
-    pub(crate) const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
-
     pub(crate) fn as_str(self) -> &'static str {
         self.into()
     }

@@ -67,8 +67,24 @@ pub(crate) fn excerpt(statement: &[u8]) -> Redactable {
 }
 
 /// A kind of change, as job.toml names it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::EnumString,
+    strum::IntoStaticStr,
+    strum::VariantArray,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum DdlKind {
     CreateTable,
     #[default]
@@ -84,27 +100,8 @@ pub enum DdlKind {
 }
 
 impl DdlKind {
-    pub const ALL: [(&'static str, Self); 9] = [
-        ("create-table", Self::CreateTable),
-        ("alter-table", Self::AlterTable),
-        ("drop-column", Self::DropColumn),
-        ("drop-table", Self::DropTable),
-        ("rename-table", Self::RenameTable),
-        ("truncate", Self::Truncate),
-        ("create-index", Self::CreateIndex),
-        ("drop-index", Self::DropIndex),
-        ("drop-database", Self::DropDatabase),
-    ];
-
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
-    }
-
     pub fn as_str(self) -> &'static str {
-        Self::ALL
-            .iter()
-            .find(|(_, kind)| *kind == self)
-            .map_or("alter-table", |(word, _)| word)
+        self.into()
     }
 
     /// Whether the job can skip this kind of statement and still know which table each row belongs to.

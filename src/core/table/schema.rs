@@ -48,7 +48,7 @@ pub struct TableSchema {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_collation: Option<String>,
     /// The definition in the source's terms. It is shared, because the tables of a job are cloned and compared at every schema change.
-    #[serde(rename = "create_sql", with = "shared")]
+    #[serde(rename = "create_sql")]
     pub definition: Arc<TableDefinition>,
     /// How the table is mapped to the target; `None` if it is replicated unchanged. Omitted from the stored text if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,19 +80,6 @@ impl<'de> Deserialize<'de> for TableSchema {
             return Err(serde::de::Error::custom("a column ordinal is out of range"));
         }
         Ok(table)
-    }
-}
-
-/// Serializes a shared definition by value.
-mod shared {
-    use super::{Arc, Deserialize, Serialize, TableDefinition};
-
-    pub(super) fn serialize<S: serde::Serializer>(value: &Arc<TableDefinition>, serializer: S) -> Result<S::Ok, S::Error> {
-        TableDefinition::serialize(value, serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Arc<TableDefinition>, D::Error> {
-        TableDefinition::deserialize(deserializer).map(Arc::new)
     }
 }
 

@@ -279,7 +279,7 @@ impl CommandRunner for ScriptedCluster {
         let role = if token == "shop" {
             Some(Role::Admin)
         } else {
-            Role::parse(token)
+            token.parse::<Role>().ok()
         };
         let role = role.ok_or(TokenRefusal::Unknown)?;
         Ok(Caller::token(token, role, jobs, origin))
