@@ -5,12 +5,8 @@
 use data_encoding::HEXLOWER;
 
 use crate::core::row::value::{DateTimeValue, TimeValue};
+pub(crate) use crate::core::sql::name::quoted as identifier;
 use crate::core::table::schema::TableName;
-
-/// A name in backticks: `` a`b `` becomes `` `a``b` ``.
-pub(crate) fn identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
 
 /// `` `schema`.`table` ``.
 pub(crate) fn table(name: &TableName) -> String {

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::core::cutover::failback::failback;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::filter::expr::name_sql;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint, address};
 use crate::core::kafka::commands::acl_commands;
 use crate::core::scope::protected_schemas::{shadow_schema, trial_schema};
 use crate::core::scope::selection::{NamePattern, SYSTEM_SCHEMAS, TableRule, rules_of};
+use crate::core::sql::name::quoted;
 
 /// Privileges needed to read the binlog and query its current position.
 pub const BINLOG_PRIVILEGES: [&str; 2] = ["REPLICATION SLAVE", "REPLICATION CLIENT"];
@@ -378,10 +378,10 @@ impl GrantScope {
 impl fmt::Display for GrantScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Table(schema, table) => write!(f, "{}.{}", name_sql(schema), name_sql(table)),
-            Self::Schema(schema) => write!(f, "{}.*", name_sql(&schema_pattern(schema))),
+            Self::Table(schema, table) => write!(f, "{}.{}", quoted(schema), quoted(table)),
+            Self::Schema(schema) => write!(f, "{}.*", quoted(&schema_pattern(schema))),
             Self::Prefix(prefix) if prefix.is_empty() => f.write_str(EVERYTHING),
-            Self::Prefix(prefix) => write!(f, "{}.*", name_sql(&format!("{}%", schema_pattern(prefix)))),
+            Self::Prefix(prefix) => write!(f, "{}.*", quoted(&format!("{}%", schema_pattern(prefix)))),
         }
     }
 }

@@ -181,10 +181,6 @@ pub(crate) fn text_sql(text: &str) -> String {
     format!("_utf8mb4 {}", hex(text.as_bytes()))
 }
 
-pub(crate) fn name_sql(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 impl std::fmt::Display for Exact {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let sign = if self.mantissa < 0 { "-" } else { "" };

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use crate::core::filter::evaluate::Val;
-use crate::core::filter::expr::{Exact, Expr, name_sql, text_sql};
+use crate::core::filter::expr::{Exact, Expr, text_sql};
 use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::type_check::Class;
@@ -14,6 +14,7 @@ use crate::core::filter::value_type::ValueType;
 use crate::core::json::json_path::JsonPath;
 use crate::core::row::value::Value;
 use crate::core::schema::data_type::Sign;
+use crate::core::sql::name::quoted;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
 #[derive(Clone, Debug)]
@@ -195,7 +196,7 @@ impl Input {
     }
 
     pub(crate) fn sql(&self) -> String {
-        let name = name_sql(&self.name);
+        let name = quoted(&self.name);
         match &self.take {
             Extraction::Whole | Extraction::Digits => name,
             Extraction::Member(text, _) => format!("FIND_IN_SET({}, {name})", text_sql(text)),

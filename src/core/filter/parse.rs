@@ -356,11 +356,11 @@ fn maybe_not(is_not: bool, part: Expr) -> Expr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::filter::expr::name_sql;
+    use crate::core::sql::name::quoted;
 
     fn sql(text: &str) -> Result<String, String> {
         let parsed = parse(text).map_err(|error| error.to_string())?;
-        let names: Vec<String> = parsed.names.iter().map(|name| name_sql(name)).collect();
+        let names: Vec<String> = parsed.names.iter().map(|name| quoted(name)).collect();
         Ok(parsed.expr.sql(&names))
     }
 

@@ -6,13 +6,14 @@
 
 use crate::core::filter::collation;
 use crate::core::filter::evaluate::{self, Truth, Val, truth};
-use crate::core::filter::expr::{Expr, name_sql};
+use crate::core::filter::expr::Expr;
 use crate::core::filter::input::{Input, Inputs};
 use crate::core::filter::parse::parse;
 use crate::core::filter::type_check::check;
 use crate::core::filter::value_type::ValueType;
 use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::sql::name::quoted;
 use crate::core::table::schema::{Column, TableSchema};
 
 /// Maximum length of a filter in bytes (an estimate).
@@ -58,7 +59,7 @@ impl RowFilter {
     /// Returns the condition as SQL for evaluating a single row on the server. Instead of the table's columns, it refers to the
     /// names that `columns` returns, and `constants` supplies their values.
     pub fn sql_over_constants(&self) -> String {
-        let names: Vec<String> = self.columns().map(|column| name_sql(&column.name)).collect();
+        let names: Vec<String> = self.columns().map(|column| quoted(&column.name)).collect();
         self.expr.sql(&names)
     }
 

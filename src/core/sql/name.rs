@@ -38,6 +38,7 @@ impl fmt::Display for TableName {
     }
 }
 
+/// Returns a name in backticks: `` a`b `` becomes `` `a``b` ``.
 pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
