@@ -24,7 +24,7 @@ use peer::flow::sink::meter::SinkMeter;
 use peer::flow::sink::receiver::{self, ReceivedItem, ReceiverArgs};
 use peer::flow::sink::window_budget::WindowBudget;
 use peer::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
-use peer::flow::source::sender::{self, Outgoing, SenderArgs};
+use peer::flow::source::sender::{self, Outgoing, SenderArgs, SinkRequests};
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
 use support::endpoint::wire;
@@ -113,11 +113,10 @@ async fn link(options: Options) -> Link {
         rates: vec![RateLimit::new(options.rate)],
         totals,
         meter: Default::default(),
-        durable: durable_tx,
-        copy_held: watch::Sender::default(),
-        minimal: watch::Sender::default(),
-        next_scope: watch::Sender::default(),
-        resumption: watch::Sender::default(),
+        requests: SinkRequests {
+            durable: durable_tx,
+            ..SinkRequests::default()
+        },
     };
     let sender_meter = Arc::clone(&send.meter);
     stages.spawn(sender::run(send, CancellationToken::new()));

@@ -89,28 +89,12 @@ pub struct SenderArgs {
     pub rates: Vec<RateLimit>,
     pub totals: watch::Sender<SentTotals>,
     pub meter: Arc<SenderMeter>,
-    /// The position that the sink has reported as committed.
-    pub durable: watch::Sender<DurablePosition>,
-    /// Whether the sink has asked to pause the copy.
-    pub copy_held: watch::Sender<bool>,
-    /// Tables for which the sink wants minimal images, for `mysql::stages::image_minimizer`.
-    pub minimal: watch::Sender<MinimalTables>,
-    /// The job's new scope, if its tables differ from those of this stream.
-    pub next_scope: watch::Sender<Option<Box<JobScope>>>,
-    /// The sink's answer to the latest schema change.
-    pub resumption: watch::Sender<Option<Resumption>>,
+    pub requests: SinkRequests,
 }
 
 /// Sends until the items end, the stream fails, or `stop` is cancelled. When the items end, it returns `Ok` after passing
 /// everything to the link. On `stop`, it returns `Ok` immediately; the sink requests uncommitted items again.
 pub async fn run(mut args: SenderArgs, stop: CancellationToken) -> Result<(), FlowError> {
-    let requests = SinkRequests {
-        durable: args.durable,
-        copy_held: args.copy_held,
-        minimal: args.minimal,
-        next_scope: args.next_scope,
-        resumption: args.resumption,
-    };
     let granted = watch::Sender::new(args.window_bytes);
     let inbox = Inbox::new(args.items, &args.link);
     let mut sender = Sender {
@@ -128,18 +112,24 @@ pub async fn run(mut args: SenderArgs, stop: CancellationToken) -> Result<(), Fl
     };
     tokio::select! {
         sent = sender.send_all(inbox) => sent,
-        failed = read_acks(&mut args.acks, &granted, &args.rates, &requests) => failed.map(|never| match never {}),
+        failed = read_acks(&mut args.acks, &granted, &args.rates, &args.requests) => failed.map(|never| match never {}),
         () = stop.cancelled() => Ok(()),
     }
 }
 
 /// Publishes the sink's latest requests to the stages of the source task.
-struct SinkRequests {
-    durable: watch::Sender<DurablePosition>,
-    copy_held: watch::Sender<bool>,
-    minimal: watch::Sender<MinimalTables>,
-    next_scope: watch::Sender<Option<Box<JobScope>>>,
-    resumption: watch::Sender<Option<Resumption>>,
+#[derive(Clone, Debug, Default)]
+pub struct SinkRequests {
+    /// The position that the sink has reported as committed.
+    pub durable: watch::Sender<DurablePosition>,
+    /// Whether the sink has asked to pause the copy.
+    pub copy_held: watch::Sender<bool>,
+    /// Tables for which the sink wants minimal images, for `mysql::stages::image_minimizer`.
+    pub minimal: watch::Sender<MinimalTables>,
+    /// The job's new scope, if its tables differ from those of this stream.
+    pub next_scope: watch::Sender<Option<Box<JobScope>>>,
+    /// The sink's answer to the latest schema change.
+    pub resumption: watch::Sender<Option<Resumption>>,
 }
 
 /// Reads and handles the sink's messages until the stream ends.

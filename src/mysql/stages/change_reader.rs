@@ -91,7 +91,7 @@ mod tests {
     use crate::core::table::schema::SchemaId;
     use crate::flow::byte_channel::channel;
     use crate::flow::source::heartbeat::LatestHeartbeat;
-    use crate::flow::source::sender::{self, SenderArgs};
+    use crate::flow::source::sender::{self, SenderArgs, SinkRequests};
     use crate::flow::source::series::{CopySeries, ReaderSeries};
     use crate::mysql::stages::chunk_tasks::ChunkTasks;
     use crate::mysql::stages::image_minimizer::ImageMinimizer;
@@ -157,11 +157,7 @@ mod tests {
             rates: Vec::new(),
             totals: watch::Sender::default(),
             meter: Default::default(),
-            durable: watch::Sender::default(),
-            copy_held: watch::Sender::default(),
-            minimal: watch::Sender::default(),
-            next_scope: watch::Sender::default(),
-            resumption: watch::Sender::default(),
+            requests: SinkRequests::default(),
         };
         stages.spawn(sender::run(sending, CancellationToken::new()));
         let interleaver = Interleaver::new(&source, &[], &[], TransactionSet::default().into());

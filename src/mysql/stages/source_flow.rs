@@ -29,7 +29,7 @@ use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
 use crate::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
-use crate::flow::source::sender::{self, MinimalTables, Outgoing, SenderArgs};
+use crate::flow::source::sender::{self, MinimalTables, Outgoing, SenderArgs, SinkRequests};
 use crate::flow::source::sender_meter::SenderMeter;
 use crate::flow::source::series::{CopySeries, ReaderSeries, SenderWaitSeries};
 use crate::mysql::credentials;
@@ -106,19 +106,16 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     frames.send(&SourceToSink::Accepted { source_uuid: None }).await?;
     let (out, items) = channel(args.budget_bytes / 2, QUEUE_ITEMS);
     let watches = Watches::default();
-    watches.durable.send_replace(DurablePosition {
+    watches.requests.durable.send_replace(DurablePosition {
         executed: args.progress.executed.to_string(),
         seq: args.progress.seq.0,
     });
-    let heartbeats = watch::Sender::new(SourceHeartbeat::default());
-    let minimal = watch::Sender::new(MinimalTables::default());
-    let next_scope = watch::Sender::new(args.progress.next_scope.clone());
-    let resumption = watch::Sender::new(None);
+    watches.requests.next_scope.send_replace(args.progress.next_scope.clone());
     let task = format!("{}/source", args.job.name);
     let sending = SenderArgs {
         task: task.clone(),
         items,
-        heartbeat: LatestHeartbeat::new(heartbeats.subscribe(), watches.prepared.subscribe()),
+        heartbeat: LatestHeartbeat::new(watches.heartbeats.subscribe(), watches.prepared.subscribe()),
         frames,
         acks,
         link: args.spec.link.clone(),
@@ -126,11 +123,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         rates: args.rates,
         totals: watches.sent.clone(),
         meter: Arc::clone(&watches.meter),
-        durable: watches.durable.clone(),
-        copy_held: watches.copy_held.clone(),
-        minimal: minimal.clone(),
-        next_scope: next_scope.clone(),
-        resumption: resumption.clone(),
+        requests: watches.requests.clone(),
     };
     let mut sender = JoinSet::new();
     sender.spawn(sender::run(sending, stop.clone()));
@@ -147,16 +140,13 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         budget_bytes: args.budget_bytes / 2,
         spill: args.spill,
         out: out.clone(),
-        heartbeats,
-        prepared: watches.prepared.clone(),
-        tables_read: watches.tables_read.clone(),
-        durable: watches.durable.subscribe(),
-        copy_held: watches.copy_held.subscribe(),
-        minimal: minimal.subscribe(),
-        next_scope: next_scope.subscribe(),
-        resumption: resumption.subscribe(),
+        watches: &watches,
+        copy_held: watches.requests.copy_held.subscribe(),
+        minimal: watches.requests.minimal.subscribe(),
+        next_scope: watches.requests.next_scope.subscribe(),
+        resumption: watches.requests.resumption.subscribe(),
     };
-    let running = stages.run(args.progress, &watches);
+    let running = stages.run(args.progress);
     tokio::select! {
         // Poll the stop signal first. Otherwise a sender that exited because of the same stop would be reported as having ended
         // early.
@@ -208,15 +198,15 @@ async fn join_next<T: 'static>(set: &mut JoinSet<T>) -> T {
     }
 }
 
-/// Status channels of the stages.
+/// The channels through which the stages share their status and the sink's requests.
 #[derive(Debug, Default)]
 struct Watches {
     view: watch::Sender<InterleaveView>,
     sent: watch::Sender<SentTotals>,
     meter: Arc<SenderMeter>,
-    durable: watch::Sender<DurablePosition>,
+    requests: SinkRequests,
+    heartbeats: watch::Sender<SourceHeartbeat>,
     prepared: watch::Sender<TransactionSet>,
-    copy_held: watch::Sender<bool>,
     tables_read: watch::Sender<Option<DefinitionProgress>>,
     server: watch::Sender<Option<String>>,
 }
@@ -237,7 +227,7 @@ async fn publish(
             phase: view.phase,
             read: view.read,
             position: view.position,
-            durable: watches.durable.borrow().clone(),
+            durable: watches.requests.durable.borrow().clone(),
             sent: *watches.sent.borrow(),
             waits,
             tables_read: *watches.tables_read.borrow(),
@@ -247,7 +237,7 @@ async fn publish(
 }
 
 /// The pipeline stages that feed the sender.
-struct SourceStages {
+struct SourceStages<'a> {
     task: String,
     spec: JobSpec,
     history: SourceHistory,
@@ -255,32 +245,29 @@ struct SourceStages {
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
-    heartbeats: watch::Sender<SourceHeartbeat>,
-    prepared: watch::Sender<TransactionSet>,
-    tables_read: watch::Sender<Option<DefinitionProgress>>,
-    durable: watch::Receiver<DurablePosition>,
+    watches: &'a Watches,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
     next_scope: watch::Receiver<Option<Box<JobScope>>>,
     resumption: watch::Receiver<Option<Resumption>>,
 }
 
-impl SourceStages {
+impl SourceStages<'_> {
     /// Reads the source's primary until a different server becomes the primary.
-    async fn run(mut self, progress: Progress, watches: &Watches) -> Result<Infallible, FlowError> {
+    async fn run(mut self, progress: Progress) -> Result<Infallible, FlowError> {
         credentials::permit(&self.spec, Task::Source)?;
         self.permit_tables(&progress.tables, &progress.catalog)?;
         let mut servers = ReplicaSet::of(&self.spec.source);
         let server = servers.choose().await?;
         self.spec.source.endpoint = server.clone();
-        watches.server.send_replace(Some(address(&server)));
+        self.watches.server.send_replace(Some(address(&server)));
         tokio::select! {
-            failed = self.read(progress, watches.view.clone()) => failed,
+            failed = self.read(progress) => failed,
             reason = servers.superseded(&server) => Err(reason.into()),
         }
     }
 
-    async fn read(self, progress: Progress, view: watch::Sender<InterleaveView>) -> Result<Infallible, FlowError> {
+    async fn read(self, progress: Progress) -> Result<Infallible, FlowError> {
         compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
@@ -291,9 +278,10 @@ impl SourceStages {
             log_coverage::require(&mut session, &self.spec).await?;
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
-        let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
+        let mut start =
+            source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.watches.tables_read).await?;
         source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &*self.guard).await?;
-        self.tables_read.send_replace(None);
+        self.watches.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {
             let outgoing = Outgoing::Item(item);
@@ -305,12 +293,12 @@ impl SourceStages {
             self.spec.clone(),
             start.source_uuid.clone(),
             start.flavor.form_of(start.position.gtids()),
-            self.heartbeats.clone(),
+            self.watches.heartbeats.clone(),
         ));
         if is_fresh && circular::can_form_ring(&self.spec) {
             // Other jobs can see this one only after its first commit. Because each job checks again after that commit, at least
             // one of two jobs that start together sees the other.
-            let mut durable = self.durable.clone();
+            let mut durable = self.watches.requests.durable.subscribe();
             tokio::select! {
                 _ = durable.wait_for(|durable| durable.seq > 0) => {}
                 Err(error) = join_next(&mut clock) => return Err(error.into()),
@@ -323,16 +311,16 @@ impl SourceStages {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());
             tokio::select! {
-                failed = self.stream(&start, scope.clone(), unfinished.clone(), view.clone()) => return failed,
+                failed = self.stream(&start, scope.clone(), unfinished.clone()) => return failed,
                 Err(error) = join_next(&mut clock) => return Err(error.into()),
                 Ok(()) = resumptions.changed() => {}
             }
             let resumption = resumptions.borrow_and_update().clone();
-            let resumption = resumption.filter(|_| view.borrow().is_over);
+            let resumption = resumption.filter(|_| self.watches.view.borrow().is_over);
             let changed =
                 start.resume(resumption.ok_or_else(|| FlowError::out_of_order("a resumption", "a schema change before it"))?);
             self.permit_tables(&start.tables, &start.catalog)?;
-            view.send_modify(|view| view.is_over = false);
+            self.watches.view.send_modify(|view| view.is_over = false);
             self.check_changed(&start, &scope, changed).await?;
         }
     }
@@ -374,13 +362,7 @@ impl SourceStages {
     }
 
     /// Reads and merges the stream from `start` on. After a schema change, it stops reading and waits.
-    async fn stream(
-        &self,
-        start: &Start,
-        scope: Scope,
-        unfinished: TransactionSet,
-        view: watch::Sender<InterleaveView>,
-    ) -> Result<Infallible, FlowError> {
+    async fn stream(&self, start: &Start, scope: Scope, unfinished: TransactionSet) -> Result<Infallible, FlowError> {
         let endpoint = &self.spec.source.endpoint;
         let (events_out, events) = channel(self.budget_bytes, QUEUE_ITEMS);
         let mut reading = JoinSet::new();
@@ -404,11 +386,11 @@ impl SourceStages {
             tasks,
             series: CopySeries::new(&self.task),
             events,
-            heartbeats: self.heartbeats.subscribe(),
-            prepared: self.prepared.clone(),
+            heartbeats: self.watches.heartbeats.subscribe(),
+            prepared: self.watches.prepared.clone(),
             out: self.out.clone(),
             copy_held: self.copy_held.clone(),
-            view,
+            view: self.watches.view.clone(),
             spec: self.spec.clone(),
             source_uuid: start.source_uuid.clone(),
             copy_from: start.copy_from.clone(),
