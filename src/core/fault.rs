@@ -84,11 +84,6 @@ impl Faults {
     pub fn or<T>(self, value: T) -> Result<T, Self> {
         if self.is_empty() { Ok(value) } else { Err(self) }
     }
-
-    /// Returns the `{"error": …}` body of an HTTP response: the first fault's fields, plus all faults under `faults`.
-    pub fn to_json(&self) -> serde_json::Value {
-        serde_json::to_value(self).expect("strings always serialize")
-    }
 }
 
 impl From<Fault> for Faults {
@@ -109,6 +104,7 @@ struct ErrorBody {
     faults: Vec<Fault>,
 }
 
+/// Writes the `error` object of an HTTP response: the first fault's fields, plus all faults under `faults`.
 impl Serialize for Faults {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let none = || Fault::new(ErrorCode::Unknown(0), "", "", "", "");
@@ -169,7 +165,7 @@ mod tests {
 
     #[test]
     fn json_error_body_round_trips() {
-        let json = example().to_json();
+        let json = serde_json::to_value(example()).unwrap();
         assert_eq!(json["code"], "PEER1101");
         assert_eq!(json["what"], "`link.rat` at 3:1");
         assert_eq!(json["faults"].as_array().map(Vec::len), Some(2));

@@ -55,11 +55,6 @@ impl Store {
         Ok(LoadedJobs { records, quarantined })
     }
 
-    /// Durably stores one record.
-    pub fn put_job<R: Serialize>(&self, name: &JobName, record: &R) -> Result<(), StoreError> {
-        self.put_jobs(&[(name, record)])
-    }
-
     /// Durably stores several records in one atomic transaction.
     pub fn put_jobs<R: Serialize>(&self, records: &[(&JobName, &R)]) -> Result<(), StoreError> {
         let encode = |(name, record): &(&JobName, &R)| {

@@ -28,7 +28,7 @@ fn job_errors_render_as_text_and_json() {
         expected: a whole number from 1 to 65535\n  fix:      port = 3306\n\
         PEER1102 `source.hots` at line 7, column 1\n  found:    unknown key\n";
     assert!(faults.to_string().starts_with(expected), "{faults}");
-    let json = faults.to_json();
+    let json = serde_json::to_value(&faults).unwrap();
     assert_eq!(
         (json["code"].as_str(), json["faults"][1]["fix"].as_str()),
         (Some("PEER1103"), Some("did you mean `host`?"))
@@ -105,7 +105,11 @@ delay = "soon"
 fn errors_and_debug_output_omit_passwords() {
     let faults = parse_job(&format!("{JOB}\n[link]\nrate = 1.5\n")).expect_err("is refused");
     let spec = parse_job(JOB).expect("is valid");
-    for text in [faults.to_string(), faults.to_json().to_string(), format!("{spec:?}")] {
+    for text in [
+        faults.to_string(),
+        serde_json::to_string(&faults).unwrap(),
+        format!("{spec:?}"),
+    ] {
         assert!(!text.contains("top-secret"), "{text}");
     }
 }

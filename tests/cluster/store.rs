@@ -28,9 +28,11 @@ fn reopening_keeps_the_data_and_increments_the_generation() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path());
     first
-        .put_job(&JobName("orders".into()), &json!({"name": "orders", "new_field": [1]}))
+        .put_jobs(&[(&JobName("orders".into()), &json!({"name": "orders", "new_field": [1]}))])
         .unwrap();
-    first.put_job(&JobName("users".into()), &json!({"name": "users"})).unwrap();
+    first
+        .put_jobs(&[(&JobName("users".into()), &json!({"name": "users"}))])
+        .unwrap();
     assert_eq!(first.identity(), (node(), Generation(1)));
     drop(first);
 
@@ -68,8 +70,10 @@ fn undecodable_record_is_quarantined() {
     }
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    store.put_job(&JobName("bad".into()), &json!({"nam": 1})).unwrap();
-    store.put_job(&JobName("good".into()), &json!({"name": "good"})).unwrap();
+    store.put_jobs(&[(&JobName("bad".into()), &json!({"nam": 1}))]).unwrap();
+    store
+        .put_jobs(&[(&JobName("good".into()), &json!({"name": "good"}))])
+        .unwrap();
     for _ in 0..2 {
         let loaded = store.load_jobs::<Strict>().unwrap();
         assert_eq!(loaded.records.len(), 1);
@@ -91,7 +95,7 @@ fn store_cannot_be_opened_twice() {
     let error = refused(dir.path());
     assert!(matches!(error, StoreError::InUse { .. }), "{error}");
     assert!(error.fault().to_string().contains("another peer uses this data_dir"));
-    first.put_job(&JobName("orders".into()), &json!({})).unwrap();
+    first.put_jobs(&[(&JobName("orders".into()), &json!({}))]).unwrap();
     drop(first);
     assert_eq!(
         open(dir.path()).identity().1,
@@ -116,7 +120,7 @@ fn corrupt_file_is_reported_and_left_untouched() {
     for n in 0..50 {
         let name = JobName(format!("job-{n}"));
         store
-            .put_job(&name, &json!({"name": name, "text": "x".repeat(2000)}))
+            .put_jobs(&[(&name, &json!({"name": name, "text": "x".repeat(2000)}))])
             .unwrap();
     }
     drop(store);

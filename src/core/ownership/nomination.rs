@@ -5,7 +5,7 @@
 //! race for the fence, but never writes a wrong row. Time is the caller's monotonic clock.
 //!
 //! Phases: Idle → Waiting → (Pinging →) Running → Idle, and Running → Stopping → Idle. Every `StartSink` is followed by
-//! exactly one `TaskEnded` or `AcquireLost`; `StopSink` requests that the task end. Phases change nowhere else.
+//! exactly one `TaskEnded`; `StopSink` requests that the task end. Phases change nowhere else.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ impl Nomination {
                 .is_some_and(|claim| claim.owner != self.me && !claim.is_released)
     }
 
-    /// An in-place [`step`], for a caller that steps a thousand jobs on each `TICK`.
+    /// Processes one event. The caller draws a new `random` value for each call.
     pub fn advance(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         let mut effects = Vec::new();
         self.handle(event, now, random, &mut effects);
@@ -161,7 +161,7 @@ impl Nomination {
                     self.is_owner_unknown = false;
                 }
             }
-            NominationEvent::AcquireLost(disposition, text) | NominationEvent::TaskEnded(disposition, text) => {
+            NominationEvent::TaskEnded(disposition, text) => {
                 self.on_task_ended(disposition, text, now, random, effects);
             }
             NominationEvent::OwnerRestarts if self.restart.announce(now) => self.mark_owner_alive(now),
@@ -384,13 +384,6 @@ impl Nomination {
             above: self.epoch_seen(),
         });
     }
-}
-
-/// Processes one event. The caller draws a new `random` value for each call.
-pub fn step(state: &Nomination, event: NominationEvent, now: Duration, random: u64) -> (Nomination, Vec<NominationEffect>) {
-    let mut next = state.clone();
-    let effects = next.advance(event, now, random);
-    (next, effects)
 }
 
 #[cfg(test)]

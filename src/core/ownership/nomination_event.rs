@@ -1,6 +1,6 @@
 //! The events, effects and phases of `core::ownership::nomination`.
 //!
-//! `actors::placement::placement_actor` feeds the events and runs the effects. `core::ownership::nomination::step` defines their
+//! `actors::placement::placement_actor` feeds the events and runs the effects. `Nomination::advance` defines their
 //! meaning.
 
 use std::time::Duration;
@@ -44,9 +44,7 @@ pub enum NominationEvent {
     ClaimSeen(Claim),
     /// The sink flow has the fence.
     AcquireWon(Epoch),
-    /// The sink flow ended without acquiring the fence.
-    AcquireLost(Disposition, Redactable),
-    /// The sink flow ended after acquiring the fence, or after being asked to stop.
+    /// The sink flow ended, whether or not it had acquired the fence.
     TaskEnded(Disposition, Redactable),
     /// Direct evidence that the owner is alive: an answered ping, a heartbeat, or progress on the target.
     OwnerSeen {

@@ -52,8 +52,7 @@ impl Peer {
     }
 
     fn at(&mut self, now: u64, event: NominationEvent) -> &mut Self {
-        let (state, effects) = step(&self.state, event, ms(now), self.random);
-        self.state = state;
+        let effects = self.state.advance(event, ms(now), self.random);
         self.did.extend(effects);
         self
     }

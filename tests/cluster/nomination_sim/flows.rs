@@ -69,7 +69,7 @@ impl World {
             self.peers[at].flow = None;
             return self.feed(
                 at,
-                NominationEvent::AcquireLost(Disposition::Retry, "target not reachable".into()),
+                NominationEvent::TaskEnded(Disposition::Retry, "target not reachable".into()),
             );
         }
         self.check_takeover(at);
