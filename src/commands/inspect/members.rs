@@ -188,8 +188,7 @@ impl ResponseText for MembersView {
             }
         }
         if !self.revoked.is_empty() {
-            let names: Vec<&str> = self.revoked.iter().map(String::as_str).collect();
-            let _ = writeln!(text, "revoked: {}", names.join(", "));
+            let _ = writeln!(text, "revoked: {}", self.revoked.iter().join(", "));
         }
         text
     }

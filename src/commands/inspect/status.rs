@@ -620,11 +620,11 @@ fn reason_of(
 fn unplaced_reason(seen: &JobSummary<'_>) -> Option<String> {
     let placed = seen.placed()?;
     let of = |task: Task, ranking: &Ranking| ranking.eligible.is_empty().then(|| ranking.unplaced_reason(task));
-    let reasons: Vec<String> = [of(Task::Source, &placed.source), of(Task::Sink, &placed.sink)]
+    let reasons = [of(Task::Source, &placed.source), of(Task::Sink, &placed.sink)];
+    reasons
         .into_iter()
         .flatten()
-        .collect();
-    (!reasons.is_empty()).then(|| reasons.join("; "))
+        .reduce(|source, sink| format!("{source}; {sink}"))
 }
 
 fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {

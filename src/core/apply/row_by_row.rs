@@ -98,9 +98,11 @@ impl RowByRowLog {
             rows: seen.rows,
             last_ago_ms: u64::try_from(now.saturating_sub(seen.at).as_millis()).unwrap_or(u64::MAX),
         };
-        let mut all: Vec<RowByRow> = self.0.iter().map(line).collect();
-        all.sort_by_key(|line| std::cmp::Reverse(line.rows));
-        all
+        self.0
+            .iter()
+            .map(line)
+            .sorted_by_key(|line| std::cmp::Reverse(line.rows))
+            .collect()
     }
 }
 

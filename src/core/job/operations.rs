@@ -4,6 +4,7 @@
 //! operation allocates a new dot, which identifies it in the history and the causal context. This module reads no clock;
 //! timestamps are passed in as text.
 
+use itertools::Itertools;
 use serde_json::{Map, Value};
 
 use crate::core::error_code::ErrorCode;
@@ -168,8 +169,7 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
             orders.extend(tables.iter().map(|table| (table.to_string(), version.into())));
         }
     }
-    let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
-    Ok(replace(record, spec, actor, "resync", &names.join(", ")))
+    Ok(replace(record, spec, actor, "resync", &tables.iter().join(", ")))
 }
 
 /// Applies `settings` to the effective spec and writes a new version. Fails while concurrent versions differ in what they
@@ -179,8 +179,7 @@ pub fn set(record: &JobRecord, settings: &[Setting], actor: &mut Actor) -> Resul
     for setting in settings {
         setting.apply_to(&mut spec);
     }
-    let words: Vec<String> = settings.iter().map(ToString::to_string).collect();
-    Ok(replace(record, spec, actor, "set", &words.join(", ")))
+    Ok(replace(record, spec, actor, "set", &settings.iter().join(", ")))
 }
 
 /// Writes a new version that sets or clears the peer that an operator chose for `task`.

@@ -46,11 +46,7 @@ pub fn merge(a: &Skips, b: &Skips) -> Skips {
 
 /// Returns the skipped transactions as a GTID set, ignoring keys that cannot be parsed.
 pub fn set_of(skips: &Skips) -> TransactionSet {
-    let mut set = TransactionSet::default();
-    for gtid in skips.keys().filter_map(|text| TransactionId::parse(text).ok()) {
-        set.add(&gtid);
-    }
-    set
+    skips.keys().filter_map(|text| TransactionId::parse(text).ok()).collect()
 }
 
 /// Reduces a skipped schema change to the steps that the job must still record, such as dropped tables. Tables that the statement

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
 use regex::{Regex, RegexBuilder};
 
 use crate::core::error_code::ErrorCode;
@@ -330,12 +331,7 @@ impl Side {
 /// Returns the constraint in one line.
 pub(crate) fn show(constraint: &Constraint) -> String {
     let parts = [&constraint.attribute, &constraint.operator, &constraint.value];
-    let written: Vec<&str> = parts
-        .into_iter()
-        .map(String::as_str)
-        .filter(|part| !part.is_empty())
-        .collect();
-    written.join(" ")
+    parts.into_iter().filter(|part| !part.is_empty()).join(" ")
 }
 
 fn side_of(side: &str) -> Result<Side, Refusal> {

@@ -187,11 +187,7 @@ impl Interleaver {
 
     /// Prepared transactions that were merged and wait for their XA COMMIT.
     pub fn waiting(&self) -> TransactionSet {
-        let mut set = TransactionSet::default();
-        for waiting in &self.waiting {
-            set.add(&waiting.gtid);
-        }
-        set
+        self.waiting.iter().map(|waiting| waiting.gtid.clone()).collect()
     }
 
     /// Whether any prepared transaction is waiting for its XA COMMIT.

@@ -74,9 +74,8 @@ fn value(column: &Column, raw: &[u8]) -> Json {
     if let (ColumnKind::Json, [VERBATIM, text @ ..]) = (&column.kind, raw) {
         return truncate(&String::from_utf8_lossy(text)).into();
     }
-    let decoded = match Value::decode(&column.kind, raw) {
-        Ok(decoded) => decoded,
-        Err(_) => return hex(raw).into(),
+    let Ok(decoded) = Value::decode(&column.kind, raw) else {
+        return hex(raw).into();
     };
     match decoded {
         Value::Int(value) => value.into(),

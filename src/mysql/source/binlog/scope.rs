@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
+use itertools::Itertools;
 
 use crate::core::ddl::ddl_plan::{self, DdlPosition, TableRole};
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact, changes_rows};
@@ -375,9 +376,7 @@ impl Scope {
         let Some(tables) = self.schemas.get(schema) else {
             return self.wanted.as_ref()?.has_schema(schema).then(Vec::new);
         };
-        let mut names: Vec<TableName> = tables.values().map(|table| table.schema.name.clone()).collect();
-        names.sort();
-        Some(names)
+        Some(tables.values().map(|table| table.schema.name.clone()).sorted().collect())
     }
 
     /// Returns the kind of change for a table swap by an online schema change tool, which `on_ddl` treats as an `ALTER
