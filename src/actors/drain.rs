@@ -21,7 +21,6 @@ use crate::flow::join::unwrap_join;
 use crate::gossip::keys::{Departure, Fact};
 use crate::store::database::Store;
 use crate::store::error::StoreError;
-use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Maximum wait for a published fact to appear in this peer's own roster entry. It normally takes milliseconds.
@@ -144,14 +143,6 @@ impl Drain {
             Ok(Ok(_)) => Err(silent("an unexpected response")),
             Ok(Err(error)) => Err(silent(&error.to_string())),
             Err(_) => Err(silent(&format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))),
-        }
-    }
-
-    /// Handles a drain or undrain request from another peer.
-    pub async fn handle_request(&self, is_draining: bool) -> Response {
-        match self.set(is_draining).await {
-            Ok(is_changed) => Response::Drained { is_changed },
-            Err(fault) => Response::Refused { fault: Json::new(fault) },
         }
     }
 

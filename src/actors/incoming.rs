@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::{check, health, privileged, remote_server, table_plan, target_state};
+use crate::actors::requests::{check, health, privileged, remote_server, target_state};
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::access::provenance::Introducer;
 use crate::core::check::guard_context::GuardContext;
@@ -262,14 +262,18 @@ async fn handle_request(
                 report: Json::new(report),
             }
         }
-        Request::PlanTables { spec } => table_plan::answer(&spec).await,
+        Request::PlanTables { spec } => Response::TablesPlanned {
+            plan: Json::new(prerequisites::plan_tables(&spec).await),
+        },
         Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
         Request::Check { question } => Response::Checked {
             report: Json::new(check::handle_check(own.me(), question.into_inner()).await),
         },
         Request::InspectTarget { job } => {
             let (record, spec) = privileged::known_job(own, &job).await?;
-            target_state::answer(&record, &spec).await
+            Response::TargetSeen {
+                inspection: Json::new(target_state::inspect_locally(&record, &spec).await?),
+            }
         }
         Request::DigestRows {
             job,
@@ -280,8 +284,8 @@ async fn handle_request(
             let (_, spec) = privileged::known_job(own, &job).await?;
             own.verifications().digest_rows(own, &spec, &server, &table, &rows).await?
         }
-        Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await,
-        Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen, sender, key).await,
+        Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await?,
+        Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen, sender, key).await?,
         Request::ShareRevocations { list } => own.access().handle_revocations(list.into_inner(), key).await,
         Request::OrderServer {
             job,
@@ -295,15 +299,19 @@ async fn handle_request(
                 answer: Json::new(answer),
             }
         }
-        Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await,
+        Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await?,
         Request::Health => Response::Health {
             health: Json::new(health::local_health(own)),
         },
-        Request::Drain { is_draining } => own.drain().handle_request(is_draining).await,
+        Request::Drain { is_draining } => Response::Drained {
+            is_changed: own.drain().set(is_draining).await?,
+        },
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain().leave(Departure::of(is_restart)),
         },
-        Request::Status { job } => own.reports().answer(&job).await,
+        Request::Status { job } => Response::Status {
+            report: Json::new(own.reports().answer(&job).await?),
+        },
     })
 }
 

@@ -22,6 +22,7 @@ use crate::core::access::caller::Caller;
 use crate::core::access::provenance::Introducer;
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::{TokenRecord, TokenTable};
+use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::member::{MemberState, find, name_of};
 use crate::core::stable_hash::hex256;
@@ -184,20 +185,18 @@ impl SharedAccess {
         dropped
     }
 
-    pub async fn answer(&self, theirs: TokenTable, seen: &AuditSeen, sender: &NodeId, key: Option<&Introducer>) -> Response {
-        let answered = async {
-            self.merge_tokens(theirs, sender, key).await;
-            self.audit.after(seen.clone(), RECORD_BYTES_MAX).await
-        };
-        match answered.await {
-            Ok(records) => Response::AccessShared {
-                tokens: Json::new((*self.tokens.table()).clone()),
-                records: Json::new(records),
-            },
-            Err(error) => Response::Refused {
-                fault: Json::new(error.fault()),
-            },
-        }
+    pub async fn answer(
+        &self,
+        theirs: TokenTable,
+        seen: &AuditSeen,
+        sender: &NodeId,
+        key: Option<&Introducer>,
+    ) -> Result<Response, Fault> {
+        self.merge_tokens(theirs, sender, key).await;
+        let records = self.audit.after(seen.clone(), RECORD_BYTES_MAX).await;
+        let records = Json::new(records.map_err(|error| error.fault())?);
+        let tokens = Json::new((*self.tokens.table()).clone());
+        Ok(Response::AccessShared { tokens, records })
     }
 
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.

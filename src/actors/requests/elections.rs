@@ -77,21 +77,17 @@ impl Elections {
         ))
     }
 
-    pub async fn answer(&self, election: String, proposal: Proposal) -> Response {
+    pub async fn answer(&self, election: String, proposal: Proposal) -> Result<Response, Fault> {
         self.round.fetch_max(proposal.ballot.0, Ordering::Relaxed);
         let store = Arc::clone(&self.store);
-        match spawn_blocking(move || election_store::vote(&store, &election, proposal))
+        let acceptor = spawn_blocking(move || election_store::vote(&store, &election, proposal))
             .await
             .expect("voting does not panic, and nobody cancels it")
-        {
-            Ok(acceptor) => Response::Voted {
-                voter: self.me.node().clone(),
-                acceptor: Json::new(acceptor),
-            },
-            Err(error) => Response::Refused {
-                fault: Json::new(error.fault()),
-            },
-        }
+            .map_err(|error| error.fault())?;
+        Ok(Response::Voted {
+            voter: self.me.node().clone(),
+            acceptor: Json::new(acceptor),
+        })
     }
 
     async fn propose(&self, election: &str, step: &CandidateStep) -> Option<ElectionQueue> {
@@ -146,7 +142,7 @@ impl Elections {
 
     async fn ask(self, voter: NodeId, election: String, proposal: Proposal) -> Option<(NodeId, PaxosAcceptor)> {
         let response = if self.me.is_self(&voter) {
-            self.answer(election, proposal).await
+            self.answer(election, proposal).await.ok()?
         } else {
             let proposal = Json::new(proposal);
             let request = Request::Vote { election, proposal };

@@ -16,7 +16,6 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::task_report::TaskReport;
 use crate::core::stream::retention::BinlogReport;
-use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for the report from a job's owner. After a timeout, the job's status is shown as unknown.
@@ -80,21 +79,17 @@ impl JobReports {
         }
     }
 
-    pub async fn answer(&self, job: &JobName) -> Response {
-        match self.local_report(job).await {
-            Some(report) => Response::Status {
-                report: Json::new(report),
-            },
-            None => Response::Refused {
-                fault: Json::new(Fault::new(
-                    ErrorCode::JobNotRunningHere,
-                    format!("job {job}"),
-                    "the job's sink is not running on this peer",
-                    "the peer that owns the job",
-                    "send the request to the job's owner",
-                )),
-            },
-        }
+    /// Answers another peer's request for a report.
+    pub async fn answer(&self, job: &JobName) -> Result<TaskReport, Fault> {
+        self.local_report(job).await.ok_or_else(|| {
+            Fault::new(
+                ErrorCode::JobNotRunningHere,
+                format!("job {job}"),
+                "the job's sink is not running on this peer",
+                "the peer that owns the job",
+                "send the request to the job's owner",
+            )
+        })
     }
 
     /// Returns why this peer is or is not trying to own the job, and the recent changes in the placement verdicts.

@@ -60,12 +60,6 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
     }
 }
 
-pub(crate) async fn answer(spec: &JobSpec) -> Response {
-    Response::TablesPlanned {
-        plan: Json::new(prerequisites::plan_tables(spec).await),
-    }
-}
-
 fn unknown(spec: &JobSpec, found: &str) -> TablesPlan {
     let source = &spec.source.endpoint;
     TablesPlan::unknown(vec![Fault::new(

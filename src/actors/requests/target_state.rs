@@ -12,13 +12,11 @@ use crate::actors::targets::TargetOwnership;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
 use crate::flow::sink::OwnershipStore;
-use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Timeout for inspecting the target. It is well below the 10 s command timeout, to leave time for asking other peers if the
@@ -34,7 +32,7 @@ const PEERS_TO_ASK_MAX: usize = 5;
 /// # Errors
 /// Neither this peer nor any of the peers it asked can reach the target. The error is the one from this peer's own attempt.
 pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
-    let own = match inspect_locally(spec, record.name.clone(), record.incarnation).await {
+    let own = match inspect_locally(record, spec).await {
         Ok(inspection) => return Ok(inspection),
         Err(fault) => fault,
     };
@@ -45,8 +43,8 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
         job: record.name.clone(),
     };
     let answers = others.map(|(id, _)| async move {
-        match timeout(OTHERS_TIMEOUT, me.endpoint().request(me.address_of(&id)?, question)).await {
-            Ok(Ok(Response::TargetSeen { inspection })) => Some(inspection.into_inner()),
+        match me.request(&id, question, OTHERS_TIMEOUT).await? {
+            Response::TargetSeen { inspection } => Some(inspection.into_inner()),
             // That peer does not reach the target either.
             _ => None,
         }
@@ -54,17 +52,9 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     join_all(answers).await.into_iter().flatten().next().ok_or(own)
 }
 
-pub(crate) async fn answer(record: &JobRecord, spec: &JobSpec) -> Response {
-    match inspect_locally(spec, record.name.clone(), record.incarnation).await {
-        Ok(inspection) => Response::TargetSeen {
-            inspection: Json::new(inspection),
-        },
-        Err(fault) => Response::Refused { fault: Json::new(fault) },
-    }
-}
-
-async fn inspect_locally(spec: &JobSpec, name: JobName, incarnation: Incarnation) -> Result<TargetInspection, Fault> {
-    let job = JobId { name, incarnation };
+/// Like [`inspect_target`], but without asking other peers.
+pub(crate) async fn inspect_locally(record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
+    let job = record.job_id();
     match timeout(INSPECTION_TIMEOUT, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
         Ok(Err(error)) => Err(fault(&job.name.0, error.found)),

@@ -124,18 +124,10 @@ impl Verifications {
         }
     }
 
-    pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Response {
-        let record = peer.record(job);
-        let answered = match record {
-            Some(record) => self.handle_locally(peer, &record, order).await,
-            None => Err(not_running(job)),
-        };
-        match answered {
-            Ok(report) => Response::Verified {
-                report: Json::new(report),
-            },
-            Err(fault) => Response::Refused { fault: Json::new(fault) },
-        }
+    pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
+        let record = peer.record(job).ok_or_else(|| not_running(job))?;
+        let report = Json::new(self.handle_locally(peer, &record, order).await?);
+        Ok(Response::Verified { report })
     }
 
     pub(super) fn digesters(&self) -> DigesterPool {
