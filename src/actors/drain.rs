@@ -139,7 +139,7 @@ impl Drain {
             .ok_or_else(|| silent("the peer's address is unknown"))?;
         match timeout(REQUEST_TIMEOUT, self.me.endpoint().request(address, order)).await {
             Ok(Ok(Response::Drained { is_changed } | Response::Leaves { is_changed })) => Ok(is_changed),
-            Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
+            Ok(Ok(Response::Refused(fault))) => Err(fault.into_inner()),
             Ok(Ok(_)) => Err(silent("an unexpected response")),
             Ok(Err(error)) => Err(silent(&error.to_string())),
             Err(_) => Err(silent(&format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))),

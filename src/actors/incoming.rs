@@ -222,17 +222,17 @@ fn unsupported_request(peer: &str, reason: &str) -> Response {
         "a request that the peer's version supports",
         "upgrade that peer, and try again",
     );
-    Response::Refused { fault: Json::new(fault) }
+    Response::Refused(Json::new(fault))
 }
 
 async fn handle_audited(request: Request, sender: &NodeId, key: Option<&Introducer>, own: &PeerHandle) -> Response {
     let described = privileged::audit_subject(&request);
     let response = handle_request(request, sender, key, own)
         .await
-        .unwrap_or_else(|fault| Response::Refused { fault: Json::new(fault) });
+        .unwrap_or_else(|fault| Response::Refused(Json::new(fault)));
     if let Some((action, job)) = described {
         let refusal = match &response {
-            Response::Refused { fault } => Some(&**fault),
+            Response::Refused(fault) => Some(&**fault),
             _ => None,
         };
         privileged::audit(own, sender, action, job, refusal).await;
@@ -255,25 +255,17 @@ async fn handle_request(
         Request::Version => Response::Version {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         },
-        Request::ExamineSource { spec } => {
+        Request::ExamineSource(spec) => {
             let examined = prerequisites::precheck_source(&spec).await;
             let report = examined.err().map(|error| error.report(own.now_rfc3339()));
-            Response::Examined {
-                report: Json::new(report),
-            }
+            Response::Examined(Json::new(report))
         }
-        Request::PlanTables { spec } => Response::TablesPlanned {
-            plan: Json::new(prerequisites::plan_tables(&spec).await),
-        },
+        Request::PlanTables(spec) => Response::TablesPlanned(Json::new(prerequisites::plan_tables(&spec).await)),
         Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
-        Request::Check { question } => Response::Checked {
-            report: Json::new(check::handle_check(own.me(), question.into_inner()).await),
-        },
+        Request::Check(question) => Response::Checked(Json::new(check::handle_check(own.me(), question.into_inner()).await)),
         Request::InspectTarget { job } => {
             let (record, spec) = privileged::known_job(own, &job).await?;
-            Response::TargetSeen {
-                inspection: Json::new(target_state::inspect_locally(&record, &spec).await?),
-            }
+            Response::TargetSeen(Json::new(target_state::inspect_locally(&record, &spec).await?))
         }
         Request::DigestRows {
             job,
@@ -286,7 +278,7 @@ async fn handle_request(
         }
         Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await?,
         Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen, sender, key).await?,
-        Request::ShareRevocations { list } => own.access().handle_revocations(list.into_inner(), key).await,
+        Request::ShareRevocations(list) => own.access().handle_revocations(list.into_inner(), key).await,
         Request::OrderServer {
             job,
             is_source,
@@ -295,23 +287,17 @@ async fn handle_request(
         } => {
             let task = if is_source { Task::Source } else { Task::Sink };
             let answer = remote_server::answer(own, &job, task, server.as_ref(), &order).await?;
-            Response::ServerOrdered {
-                answer: Json::new(answer),
-            }
+            Response::ServerOrdered(Json::new(answer))
         }
         Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await?,
-        Request::Health => Response::Health {
-            health: Json::new(health::local_health(own)),
-        },
+        Request::Health => Response::Health(Json::new(health::local_health(own))),
         Request::Drain { is_draining } => Response::Drained {
             is_changed: own.drain().set(is_draining).await?,
         },
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain().leave(Departure::of(is_restart)),
         },
-        Request::Status { job } => Response::Status {
-            report: Json::new(own.reports().answer(&job).await?),
-        },
+        Request::Status { job } => Response::Status(Json::new(own.reports().answer(&job).await?)),
     })
 }
 

@@ -169,13 +169,10 @@ pub enum SinkToSource {
     },
     /// These tables need only the key and the changed columns. All other tables need full images.
     MinimalImages { tables: Vec<u32> },
-    /// The job's table selection has changed.
-    Scope {
-        /// The job's new scope.
-        scope: Json<JobScope>,
-    },
+    /// The job's table selection has changed to this scope.
+    Scope(Json<JobScope>),
     /// The schema change that halted the stream is committed.
-    Resume { resumption: Json<Resumption> },
+    Resume(Json<Resumption>),
 }
 
 /// A message from the source to the sink, sent between batches.
@@ -201,11 +198,8 @@ pub enum SourceToSink {
         /// How the task must react. Takes precedence over the disposition in the report.
         disposition: Disposition,
     },
-    /// The prepared XA transactions that are waiting for their commit. Sent only when they change.
-    Prepared {
-        /// The pending transactions; `None` if there are none.
-        waiting: Json<Option<PreparedWait>>,
-    },
+    /// The prepared XA transactions that are waiting for their commit. `None` if there are none. Sent only when they change.
+    Prepared(Json<Option<PreparedWait>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -217,9 +211,7 @@ pub enum Request {
     },
     Version,
     /// Checks from the receiving peer whether a job without progress can start on its source. Read-only.
-    ExamineSource {
-        spec: Json<JobSpec>,
-    },
+    ExamineSource(Json<JobSpec>),
     /// If `is_draining`, the receiving peer hands over all its tasks and accepts no new ones. Otherwise it accepts tasks again.
     Drain {
         is_draining: bool,
@@ -230,16 +222,11 @@ pub enum Request {
         is_restart: bool,
     },
     /// Lists the tables that a job selects on its source, as the receiving peer sees them. Read-only.
-    PlanTables {
-        spec: Json<JobSpec>,
-    },
+    PlanTables(Json<JobSpec>),
     /// No longer sent. It keeps the numbers of the following variants.
     Retired,
     /// Runs one part of `peer check` on the receiving peer. Read-only.
-    Check {
-        /// The part to run, and its inputs.
-        question: Json<CheckRequest>,
-    },
+    Check(Json<CheckRequest>),
     /// Reads a job's state from its target, through the receiving peer. Read-only.
     InspectTarget {
         job: JobName,
@@ -265,11 +252,8 @@ pub enum Request {
         tokens: Json<TokenTable>,
         seen: Json<AuditSeen>,
     },
-    /// Merges these revocations, and returns all revocations that the receiving peer knows.
-    ShareRevocations {
-        /// The requesting peer's revocations.
-        list: Json<RevocationList>,
-    },
+    /// Merges the requesting peer's revocations, and returns all revocations that the receiving peer knows.
+    ShareRevocations(Json<RevocationList>),
     /// Runs a cut-over command on one of a job's servers, or inspects that server.
     OrderServer {
         job: JobName,
@@ -295,21 +279,14 @@ pub enum Request {
 pub enum Response {
     /// Response to `Ping`.
     Pong,
-    Status {
-        /// The responding peer's report on the job.
-        report: Json<TaskReport>,
-    },
+    /// The responding peer's report on the job.
+    Status(Json<TaskReport>),
     Version {
         version: String,
     },
-    Refused {
-        fault: Json<Fault>,
-    },
-    /// Response to `ExamineSource`.
-    Examined {
-        /// Why the job cannot start; `None` if no problem is known.
-        report: Json<Option<ErrorReport>>,
-    },
+    Refused(Json<Fault>),
+    /// Response to `ExamineSource`: why the job cannot start; `None` if no problem is known.
+    Examined(Json<Option<ErrorReport>>),
     /// Response to `Drain`. The responding peer has saved the new setting to disk.
     Drained {
         is_changed: bool,
@@ -319,47 +296,31 @@ pub enum Response {
         /// False if a shutdown had already been requested.
         is_changed: bool,
     },
-    TablesPlanned {
-        /// The job's tables, or the reason why they could not be determined.
-        plan: Json<TablesPlan>,
-    },
+    /// The job's tables, or the reason why they could not be determined.
+    TablesPlanned(Json<TablesPlan>),
     /// No longer sent. It keeps the numbers of the following variants.
     Retired,
-    Checked {
-        report: Json<CheckReport>,
-    },
-    TargetSeen {
-        inspection: Json<TargetInspection>,
-    },
-    RowsDigested {
-        answer: Json<RowsResponse>,
-    },
-    Verified {
-        /// The comparison's results so far; `None` if no comparison has ever run.
-        report: Json<Option<VerifyReport>>,
-    },
+    Checked(Json<CheckReport>),
+    TargetSeen(Json<TargetInspection>),
+    RowsDigested(Json<RowsResponse>),
+    /// The comparison's results so far; `None` if no comparison has ever run.
+    Verified(Json<Option<VerifyReport>>),
     AccessShared {
         /// The responding peer's tokens, after the merge.
         tokens: Json<TokenTable>,
         /// Audit entries that the requesting peer lacks. The list may be incomplete.
         records: Json<Vec<AuditRecord>>,
     },
-    RevocationsShared {
-        /// The merged revocations of both peers.
-        list: Json<RevocationList>,
-    },
-    ServerOrdered {
-        /// The server's state after the command.
-        answer: Json<ServerReply>,
-    },
+    /// The merged revocations of both peers.
+    RevocationsShared(Json<RevocationList>),
+    /// The server's state after the command.
+    ServerOrdered(Json<ServerReply>),
     Voted {
         voter: NodeId,
         /// The acceptor state that the voter has now persisted.
         acceptor: Json<PaxosAcceptor>,
     },
-    Health {
-        health: Json<PeerHealth>,
-    },
+    Health(Json<PeerHealth>),
     CalledBack {
         is_reached: bool,
         /// The responding peer's `advertise.peer`; empty if it is not set.

@@ -121,10 +121,10 @@ async fn p8_hostile_member_can_neither_block_nor_undo_revocations() {
     let (thief, accomplice) = (thief(&peers.peer_key("lost")), thief(&peers.peer_key("earlier")));
     peers.peer("one").json(&["node", "revoke", "earlier", "--force"]).unwrap();
     let share = async |list: Value| {
-        let request = Request::ShareRevocations { list: typed(list) };
+        let request = Request::ShareRevocations(typed(list));
         thief.request(address(&peers, "two"), &request).await.unwrap()
     };
-    let Response::RevocationsShared { list } = share(json!({})).await else {
+    let Response::RevocationsShared(list) = share(json!({})).await else {
         panic!("the peer does not share its list")
     };
     let mut list = json!(*list);
@@ -245,7 +245,7 @@ async fn peer_that_evicts_a_revocation_does_not_confirm_it() {
     let flood = (0..256).map(|number| (format!("flood-{number}"), entry.clone()));
     let list = typed(Value::Object(flood.collect()));
     thief
-        .request(address(&peers, "two"), &Request::ShareRevocations { list })
+        .request(address(&peers, "two"), &Request::ShareRevocations(list))
         .await
         .unwrap();
 

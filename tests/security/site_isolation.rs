@@ -108,7 +108,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
         for request in requests {
             let answer = intruder.request(victim, &request).await.unwrap();
             assert!(
-                matches!(&answer, Response::Refused { fault } if fault.code == "PEER2089"),
+                matches!(&answer, Response::Refused(fault) if fault.code == "PEER2089"),
                 "{request:?}: {answer:?}"
             );
         }
@@ -121,7 +121,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
             rows: Json::new(typed(json!({ "keys": [] }))),
         };
         let answer = intruder.request(victim, &request).await;
-        assert!(matches!(answer, Ok(Response::Refused { .. })), "{answer:?}");
+        assert!(matches!(answer, Ok(Response::Refused(_))), "{answer:?}");
 
         let mut stream = intruder.open(victim, StreamKind::Subscribe).await.unwrap();
         let subscribe = Subscribe {

@@ -116,7 +116,7 @@ impl SinkHarness {
     pub async fn subscribed(&mut self) -> Source {
         let mut incoming = self.incoming().await;
         if incoming.kind == StreamKind::Control {
-            let answer = Response::Examined { report: Json::new(None) };
+            let answer = Response::Examined(Json::new(None));
             incoming.stream.recv::<Request>().await.expect("a question");
             incoming.stream.send(&answer).await.expect("answered");
             incoming = self.incoming().await;

@@ -202,9 +202,7 @@ impl SharedAccess {
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.
     pub async fn handle_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) -> Response {
         self.merge_revocations(theirs, key).await;
-        Response::RevocationsShared {
-            list: Json::new(self.revocations.list()),
-        }
+        Response::RevocationsShared(Json::new(self.revocations.list()))
     }
 
     async fn exchange(&self, address: &Destination, expected: &BTreeSet<String>) -> Exchanged {
@@ -229,8 +227,7 @@ impl SharedAccess {
     /// Exchanges revocations with one peer. Returns whether that peer responded, and now refuses the `expected` names.
     async fn exchange_revocations(&self, address: &Destination, expected: &BTreeSet<String>) -> bool {
         let list = Json::new(self.revocations.list());
-        let Some((Response::RevocationsShared { list }, _, key)) = self.ask(address, &Request::ShareRevocations { list }).await
-        else {
+        let Some((Response::RevocationsShared(list), _, key)) = self.ask(address, &Request::ShareRevocations(list)).await else {
             return false;
         };
         let is_confirmed = expected.iter().all(|name| list.has_name(name));

@@ -300,13 +300,13 @@ pub(super) async fn ask(
     let address = me.address_of(peer).ok_or("there is no direct link to that peer")?;
     let asked_us = me.clock().wall_us();
     let question = Json::new(question.clone());
-    let request = Request::Check { question };
+    let request = Request::Check(question);
     let response = timeout(limit, me.endpoint().request(address, &request))
         .await
         .map_err(|_| late)?;
     let back_us = me.clock().wall_us();
     let report = match response {
-        Ok(Response::Checked { report }) => report.into_inner(),
+        Ok(Response::Checked(report)) => report.into_inner(),
         Ok(_) => return Err("the peer refused the request".to_owned()),
         Err(error) => return Err(error.to_string()),
     };

@@ -57,7 +57,7 @@ pub(crate) async fn query_all(peer: &PeerHandle) -> ClusterHealth {
 async fn ask<'a>(peer: &PeerHandle, member: &'a Member) -> Option<(&'a str, PeerHealth, u64)> {
     let health = if member.is_self {
         local_health(peer)
-    } else if let Response::Health { health } = peer.me().request(&member.id, &Request::Health, RESPONSE_TIMEOUT).await? {
+    } else if let Response::Health(health) = peer.me().request(&member.id, &Request::Health, RESPONSE_TIMEOUT).await? {
         health.into_inner()
     } else {
         return None;

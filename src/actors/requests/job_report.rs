@@ -74,7 +74,7 @@ impl JobReports {
             .destination();
         let question = Request::Status { job: job.clone() };
         match timeout(REPORT_TIMEOUT, self.me.endpoint().request(address, &question)).await {
-            Ok(Ok(Response::Status { report })) => Some(report.into_inner()),
+            Ok(Ok(Response::Status(report))) => Some(report.into_inner()),
             _ => None,
         }
     }

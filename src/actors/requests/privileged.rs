@@ -47,8 +47,8 @@ pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<J
 /// Returns a request's action and job, for the audit log. `None` if the request uses no secret, or only tests a login.
 pub(crate) fn audit_subject(request: &Request) -> Option<(&'static str, JobName)> {
     Some(match request {
-        Request::ExamineSource { spec } | Request::PlanTables { spec } => ("read-definitions", spec.name.clone()),
-        Request::Check { question } if question.part != CheckPart::Reach => ("check", question.spec.name.clone()),
+        Request::ExamineSource(spec) | Request::PlanTables(spec) => ("read-definitions", spec.name.clone()),
+        Request::Check(question) if question.part != CheckPart::Reach => ("check", question.spec.name.clone()),
         Request::InspectTarget { job } => ("read-conflicts", job.clone()),
         Request::DigestRows { job, .. } => ("read-rows", job.clone()),
         Request::Verify { job, order } if order.is_some() => ("verify", job.clone()),

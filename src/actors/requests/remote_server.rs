@@ -147,8 +147,8 @@ impl<'a> RemoteServer<'a> {
             self.peer.me().request(node, &request, REQUEST_TIMEOUT).await
         };
         match response {
-            Some(Response::ServerOrdered { answer }) => Ok(answer.into_inner()),
-            Some(Response::Refused { fault }) => Err(fault.into_inner()),
+            Some(Response::ServerOrdered(answer)) => Ok(answer.into_inner()),
+            Some(Response::Refused(fault)) => Err(fault.into_inner()),
             _ => Err(self.no_response(format!("no answer through peer {}", name_of(&self.peer.view().roster, node)))),
         }
     }

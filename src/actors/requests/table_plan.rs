@@ -51,11 +51,9 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
     if me.is_self(peer) {
         return Some(prerequisites::plan_tables(spec).await);
     }
-    let question = Request::PlanTables {
-        spec: Json::new(spec.clone()),
-    };
+    let question = Request::PlanTables(Json::new(spec.clone()));
     match me.endpoint().request(me.address_of(peer)?, &question).await.ok()? {
-        Response::TablesPlanned { plan } => Some(plan.into_inner()),
+        Response::TablesPlanned(plan) => Some(plan.into_inner()),
         _ => None,
     }
 }

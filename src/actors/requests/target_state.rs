@@ -44,7 +44,7 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     };
     let answers = others.map(|(id, _)| async move {
         match me.request(&id, question, OTHERS_TIMEOUT).await? {
-            Response::TargetSeen { inspection } => Some(inspection.into_inner()),
+            Response::TargetSeen(inspection) => Some(inspection.into_inner()),
             // That peer does not reach the target either.
             _ => None,
         }

@@ -118,8 +118,8 @@ impl Verifications {
         require_link(&peer.view().roster, owner)?;
         let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
         match timeout(RESPONSE_TIMEOUT, peer.me().endpoint().request(address, &question)).await {
-            Ok(Ok(Response::Verified { report })) => Ok(report.into_inner()),
-            Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
+            Ok(Ok(Response::Verified(report))) => Ok(report.into_inner()),
+            Ok(Ok(Response::Refused(fault))) => Err(fault.into_inner()),
             _ => Err(not_running(&record.name)),
         }
     }
@@ -127,7 +127,7 @@ impl Verifications {
     pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
         let record = peer.record(job).ok_or_else(|| not_running(job))?;
         let report = Json::new(self.handle_locally(peer, &record, order).await?);
-        Ok(Response::Verified { report })
+        Ok(Response::Verified(report))
     }
 
     pub(super) fn digesters(&self) -> DigesterPool {
@@ -147,13 +147,9 @@ impl Verifications {
         rows: &RowsRequest,
     ) -> Result<Response, Fault> {
         Ok(match self.read_source(spec, server, table, rows).await {
-            Ok(answer) => Response::RowsDigested {
-                answer: Json::new(answer),
-            },
+            Ok(answer) => Response::RowsDigested(Json::new(answer)),
             Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
-            Err(error) => Response::Examined {
-                report: Json::new(Some(FlowError::from(error).report(peer.now_rfc3339()))),
-            },
+            Err(error) => Response::Examined(Json::new(Some(FlowError::from(error).report(peer.now_rfc3339())))),
         })
     }
 
@@ -356,11 +352,11 @@ impl Verifications {
         let address = me.address_of(source).ok_or_else(gone)?;
         let answered = timeout(DIGEST_TIMEOUT, me.endpoint().request(address, &question)).await;
         match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIMEOUT })?? {
-            Response::RowsDigested { answer } => Ok(answer.into_inner()),
-            Response::Examined { report } => Err(report
+            Response::RowsDigested(answer) => Ok(answer.into_inner()),
+            Response::Examined(report) => Err(report
                 .into_inner()
                 .map_or_else(gone, |report| FlowError::reported(source.clone(), report))),
-            Response::Refused { fault } => Err(fault.into_inner().into()),
+            Response::Refused(fault) => Err(fault.into_inner().into()),
             _ => Err(gone()),
         }
     }

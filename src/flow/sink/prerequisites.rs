@@ -66,9 +66,9 @@ async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
 
 async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, FlowError> {
     let spec = Json::new(args.spec.clone());
-    let question = Request::ExamineSource { spec };
+    let question = Request::ExamineSource(spec);
     Ok(match args.endpoint.request(peer.destination(), &question).await? {
-        Response::Examined { report } => report.into_inner(),
+        Response::Examined(report) => report.into_inner(),
         // The other peer runs a version that does not support this request.
         _ => None,
     })

@@ -162,7 +162,7 @@ fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Re
             meter.heartbeat(executed, source_now_us);
             Ok(())
         }
-        SourceToSink::Prepared { waiting } => {
+        SourceToSink::Prepared(waiting) => {
             meter.prepared(waiting.into_inner());
             Ok(())
         }
@@ -222,7 +222,7 @@ async fn send_resumption(
     let Some(resumption) = resumption.borrow_and_update().clone().map(Json::new) else {
         return Ok(());
     };
-    Ok(acks.send(&SinkToSource::Resume { resumption }).await?)
+    Ok(acks.send(&SinkToSource::Resume(resumption)).await?)
 }
 
 /// Sends credit and the committed position to the source. It normally waits 50 ms between acknowledgements, but sends immediately
@@ -265,7 +265,7 @@ async fn acknowledge(
                 };
                 if sent_scope != scope {
                     sent_scope.clone_from(&scope);
-                    acks.send(&SinkToSource::Scope { scope: Json::new(scope) }).await?;
+                    acks.send(&SinkToSource::Scope(Json::new(scope))).await?;
                 }
                 if sent_rate.replace(bytes_per_s) != Some(bytes_per_s) {
                     acks.send(&SinkToSource::Rate { bytes_per_s }).await?;

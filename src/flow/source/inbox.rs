@@ -105,9 +105,9 @@ impl Inbox {
                 bytes,
                 charge: Some(charge),
             }),
-            Outgoing::Prepared(waiting) => self.pieces.push_back(Piece::Prepared(SourceToSink::Prepared {
-                waiting: Json::new(waiting),
-            })),
+            Outgoing::Prepared(waiting) => self
+                .pieces
+                .push_back(Piece::Prepared(SourceToSink::Prepared(Json::new(waiting)))),
             Outgoing::Failed(report) => self.pieces.push_back(Piece::Failed(report)),
         }
     }

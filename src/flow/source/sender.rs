@@ -156,10 +156,10 @@ async fn read_acks(
             SinkToSource::MinimalImages { tables } => {
                 requests.minimal.send_replace(tables.into_iter().map(SchemaId).collect());
             }
-            SinkToSource::Resume { resumption } => {
+            SinkToSource::Resume(resumption) => {
                 requests.resumption.send_replace(Some(resumption.into_inner()));
             }
-            SinkToSource::Scope { scope } => {
+            SinkToSource::Scope(scope) => {
                 requests.next_scope.send_replace(Some(Box::new(scope.into_inner())));
             }
         }
