@@ -418,9 +418,9 @@ async fn custom_sink_stops_when_fenced() {
     source.send(&initial_items()).await;
     harness.until_applied(&set(10)).await;
     let request = AcquireRequest {
-        job: harness.args.job.clone(),
-        cluster_id: harness.args.cluster_id.clone(),
-        instance: harness.args.instance.clone(),
+        job: harness.args.request.job.clone(),
+        cluster_id: harness.args.request.cluster_id.clone(),
+        instance: harness.args.request.instance.clone(),
         owner: NodeId("other".into()),
         owner_name: "other".into(),
         generation: Generation(1),

@@ -11,6 +11,7 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::{Epoch, Generation, NodeId};
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::{ErrorReport, SinkPhase, SinkStatus};
+use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Key};
 use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::position::Position;
@@ -53,7 +54,7 @@ async fn streaming(fixture: &TargetFixture, harness: &mut SinkHarness) -> Source
 }
 
 fn start_as(harness: &mut SinkHarness, generation: u64) {
-    (harness.args.generation, harness.stop) = (Generation(generation), CancellationToken::new());
+    (harness.args.request.generation, harness.stop) = (Generation(generation), CancellationToken::new());
     let sink = mysql_sink(&harness.args.spec);
     harness.flow = tokio::spawn(sink_task::run::<Target>(harness.args.clone(), sink, harness.stop.clone()));
 }
@@ -201,7 +202,7 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
     let status = harness.until("held", held).await;
     let reason = status.reason.unwrap_or_default();
     assert!(
-        reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", harness.args.job.name)),
+        reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", harness.args.request.job.name)),
         "{reason}"
     );
     let mut countdown = Some(reason);
@@ -349,8 +350,11 @@ async fn replaced_owner_stops_without_an_error() {
     let mut source = streaming(&fixture, &mut harness).await;
     let (newer_stop, (status, _watching)) = (CancellationToken::new(), watch::channel(SinkStatus::default()));
     let newer = SinkArgs {
-        owner: NodeId("newer".into()),
-        epoch_seen: Epoch(1),
+        request: AcquireRequest {
+            owner: NodeId("newer".into()),
+            epoch_seen: Epoch(1),
+            ..harness.args.request.clone()
+        },
         status,
         ..harness.args.clone()
     };

@@ -6,6 +6,8 @@ use std::time::Duration;
 use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, NodeId};
 use peer::core::job::spec::{Compression, JobSpec};
 use peer::core::job::status::SinkStatus;
+use peer::core::ownership::fence::AcquireRequest;
+use peer::core::ownership::nomination::PROTECTION;
 use peer::core::stream::item::Item;
 use peer::core::stream::progress::Progress;
 use peer::flow::error::FlowError;
@@ -56,18 +58,21 @@ impl SinkHarness {
         let (status_in, status) = watch::channel(SinkStatus::default());
         let args = SinkArgs {
             spill: SpillFolder::open(super::guard::folder()).expect("a folder"),
-            job: JobId {
-                name: spec.name.clone(),
-                incarnation: Incarnation(1),
+            request: AcquireRequest {
+                job: JobId {
+                    name: spec.name.clone(),
+                    incarnation: Incarnation(1),
+                },
+                owner: NodeId("sink".into()),
+                owner_name: "sink".into(),
+                generation: Generation(1),
+                cluster_id: ClusterId("c".repeat(64)),
+                instance: JobInstanceId("1".repeat(32)),
+                epoch_seen: Epoch(0),
+                protection: PROTECTION,
             },
             live: watch::channel(Arc::new(spec.clone())).1,
             spec,
-            owner: NodeId("sink".into()),
-            owner_name: "sink".into(),
-            generation: Generation(1),
-            cluster_id: ClusterId("c".repeat(64)),
-            instance: JobInstanceId("1".repeat(32)),
-            epoch_seen: Epoch(0),
             lag_before: None,
             restarts: 0,
             skips: Default::default(),

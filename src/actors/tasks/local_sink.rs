@@ -21,6 +21,8 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus};
 use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
 use crate::core::member::name_of;
+use crate::core::ownership::fence::AcquireRequest;
+use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{SinkArgs, SinkEvent};
 use crate::gossip::keys::{Fact, TaskFact};
@@ -55,7 +57,7 @@ async fn run_flow(
     tasks: ActorRef<TasksMsg>,
     stop: CancellationToken,
 ) -> Result<(), FlowError> {
-    let job = args.job.clone();
+    let job = args.request.job.clone();
     let mut flow = std::pin::pin!(targets::run_sink(args, stop));
     loop {
         tokio::select! {
@@ -94,15 +96,13 @@ impl LocalSink {
         let lag_before = me.view().observed_lags.lag_ms(&start.job, last.as_deref(), me.wall_ms());
         let choose_source = source_chooser(live_out.clone(), me.roster());
         let flow = SinkArgs {
-            job: start.job.clone(),
+            request: AcquireRequest {
+                epoch_seen: start.epoch_seen,
+                protection: PROTECTION,
+                ..me.acquire_request(start.job.clone(), start.instance.clone())
+            },
             spec: start.spec.clone(),
-            owner: me.node().clone(),
-            owner_name: me.name().to_owned(),
-            generation: me.generation(),
-            cluster_id: me.cluster_id().clone(),
             spill: me.spill().clone(),
-            instance: start.instance.clone(),
-            epoch_seen: start.epoch_seen,
             lag_before: lag_before.map(Duration::from_millis),
             committed_before: start
                 .began

@@ -32,7 +32,7 @@ const EXAMINE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
     refuse_circular(args).await?;
     refuse(&S::precheck(target, &args.spec).await?, Severity::Fail)?;
-    let fence = S::ownership(target).inspect(&args.job).await;
+    let fence = S::ownership(target).inspect(&args.request.job).await;
     if fence.map_err(Into::into)?.is_some() {
         return Ok(());
     }
@@ -46,7 +46,7 @@ pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) ->
         }
         // Any other problem surfaces when the sink subscribes to the source, and is retried there.
         other => {
-            debug!(job = %args.job, peer = %peer.name, ?other, "source checked");
+            debug!(job = %args.request.job, peer = %peer.name, ?other, "source checked");
             Ok(())
         }
     }

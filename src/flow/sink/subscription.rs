@@ -96,7 +96,7 @@ pub(crate) async fn run<S: Sink>(
         restarts: args.restarts,
         skips: args.skips.clone(),
         resolve_request: args.resolve_request.clone(),
-        cluster_id: args.cluster_id.clone(),
+        cluster_id: args.request.cluster_id.clone(),
         spill: args.spill.clone(),
     };
     match sink.apply(&job, arrived, &report, stop).await? {
@@ -129,11 +129,11 @@ async fn open<S: Sink>(
         ..sink.progress().clone()
     };
     let subscribe = Subscribe {
-        job: args.job.name.clone(),
-        incarnation: args.job.incarnation,
+        job: args.request.job.name.clone(),
+        incarnation: args.request.job.incarnation,
         epoch: sink.epoch(),
         src_epoch,
-        sink: args.owner.clone(),
+        sink: args.request.owner.clone(),
         spec: Json::new(spec.clone()),
         progress: Json::new(progress),
         window_bytes,

@@ -18,14 +18,13 @@ use crate::core::check::circular::PrecedingJobs;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
+use crate::core::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
 use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::delay_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
-use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -96,16 +95,10 @@ pub enum SinkEvent {
 
 #[derive(Clone)]
 pub struct SinkArgs {
-    pub job: JobId,
+    /// The job, and this peer's request for its fence.
+    pub request: AcquireRequest,
     /// The job's spec when the flow started.
     pub spec: JobSpec,
-    pub owner: NodeId,
-    pub owner_name: String,
-    pub generation: Generation,
-    pub cluster_id: ClusterId,
-    pub instance: JobInstanceId,
-    /// The largest epoch seen in any claim.
-    pub epoch_seen: Epoch,
     /// The target's lag when the flow starts, as last published by earlier sinks of the job; `None` if they published no lag.
     pub lag_before: Option<Duration>,
     /// `None` if the job has never committed. Otherwise the GTIDs that it is known to have applied, which may be empty.
@@ -144,7 +137,7 @@ pub struct SinkArgs {
 pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationToken) -> Result<(), FlowError> {
     let meter = Arc::new(SinkMeter::new(args.lag_before, args.verify_feed.clone()));
     let ended = CancellationToken::new();
-    let task = task_label(&args.job.name);
+    let task = task_label(&args.request.job.name);
     let owning = async {
         let outcome = tokio::select! {
             outcome = check_and_run::<S>(&args, &target, &meter, &stop) => outcome,
@@ -152,7 +145,7 @@ pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationTok
             // The target can no longer respond. The outcome of commits in flight is unknown; the next owner reads it from the
             // target.
             error = S::unreachable(&target, &meter) => Err(error),
-            never = S::diagnose(&target, &args.job, &meter) => match never {},
+            never = S::diagnose(&target, &args.request.job, &meter) => match never {},
         };
         ended.cancel();
         outcome
@@ -186,7 +179,7 @@ async fn check_and_run<S: Sink>(
 
 /// Returns whether any peer owned the job before this task started.
 fn was_owned(args: &SinkArgs) -> bool {
-    args.epoch_seen > Epoch(0)
+    args.request.epoch_seen > Epoch(0)
 }
 
 /// Acquires the target, and applies changes from sources for as long as this task owns it. Acquires the target again after each
@@ -205,7 +198,7 @@ async fn run_as_owner<S: Sink>(
         }
         let is_first = last.is_none();
         let has_run = !is_first || was_owned(args);
-        let acquired = S::acquire(target, request(args)).await;
+        let acquired = S::acquire(target, args.request.clone()).await;
         let mut sink = acquired.map_err(|error| error.classify(has_run))?;
         let epoch = sink.epoch();
         let seq = sink.progress().seq;
@@ -223,7 +216,7 @@ async fn run_as_owner<S: Sink>(
         last = Some((epoch, seq));
         meter.conflicts(sink.conflicts());
         meter.acquired(epoch, sink.progress());
-        info!(job = %args.job, epoch = epoch.0, seq = seq.0, "target acquired");
+        info!(job = %args.request.job, epoch = epoch.0, seq = seq.0, "target acquired");
         send(
             args,
             SinkEvent::Acquired {
@@ -249,7 +242,7 @@ async fn run_as_owner<S: Sink>(
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
             Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
-                warn!(job = %args.job, epoch = epoch.0, %error, "target failed, acquiring it again");
+                warn!(job = %args.request.job, epoch = epoch.0, %error, "target failed, acquiring it again");
                 meter.set_stalled(None, error.message(), Some(error.code()));
                 sink.close().await;
                 tokio::select! {
@@ -287,7 +280,7 @@ fn lost_progress(applied: &str) -> Fault {
 /// Backs off before starting, because the job appears to have crashed its previous owners. A restart by an operator ends the
 /// wait.
 async fn back_off(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, stop: &CancellationToken) {
-    warn!(job = %args.job, deaths, hold = ?time, "job start delayed: several peers in a row exited right after starting it");
+    warn!(job = %args.request.job, deaths, hold = ?time, "job start delayed: several peers in a row exited right after starting it");
     let until = Instant::now() + time;
     while Instant::now() < until && !stop.is_cancelled() {
         meter.set_stalled(
@@ -308,27 +301,14 @@ fn backoff_message(task: &str, deaths: u32, left: Duration, args: &SinkArgs) -> 
         "start delayed for another {} s: the last {deaths} peers that started the {task} of this job exited right afterwards, \
          and the same may happen to the next peer. Check their logs; `peer restart {}` starts the job immediately",
         left.as_secs() + 1,
-        args.job.name
+        args.request.job.name
     )
-}
-
-fn request(args: &SinkArgs) -> AcquireRequest {
-    AcquireRequest {
-        job: args.job.clone(),
-        cluster_id: args.cluster_id.clone(),
-        instance: args.instance.clone(),
-        owner: args.owner.clone(),
-        owner_name: args.owner_name.clone(),
-        generation: args.generation,
-        epoch_seen: args.epoch_seen,
-        protection: PROTECTION,
-    }
 }
 
 /// Fails if the fence no longer has this task's epoch, which means that the connections were lost because a new owner killed
 /// them. The task must not reacquire the job then, or the two owners would keep taking the job from each other.
 async fn expect_fence<S: Sink>(args: &SinkArgs, target: &S::Spec, held: Epoch) -> Result<(), FlowError> {
-    let fence = S::ownership(target).inspect(&args.job).await.map_err(Into::into)?;
+    let fence = S::ownership(target).inspect(&args.request.job).await.map_err(Into::into)?;
     match fence.map(|fence| fence.epoch) {
         Some(found) if found == held => Ok(()),
         found => Err(LostFence { held, found }.into()),
@@ -378,15 +358,15 @@ async fn follow_sources<S: Sink>(
         let error = match ended? {
             SubscriptionEnd::Stopped if stop.is_cancelled() => return Ok(()),
             SubscriptionEnd::Stopped => {
-                info!(job = %args.job, peer = %peer.name, "the source task is moving off this peer, choosing another peer");
+                info!(job = %args.request.job, peer = %peer.name, "the source task is moving off this peer, choosing another peer");
                 continue;
             }
             SubscriptionEnd::SchemaChanged => {
-                info!(job = %args.job, peer = %peer.name, "schema changed, resubscribing");
+                info!(job = %args.request.job, peer = %peer.name, "schema changed, resubscribing");
                 continue;
             }
             SubscriptionEnd::FullImagesNeeded(error) => {
-                info!(job = %args.job, peer = %peer.name, %error, "resubscribing to get full row images");
+                info!(job = %args.request.job, peer = %peer.name, %error, "resubscribing to get full row images");
                 continue;
             }
             SubscriptionEnd::SourceFailed(error) => error.classify(!sink.progress().is_fresh()),
@@ -394,7 +374,7 @@ async fn follow_sources<S: Sink>(
         if error.disposition() == Disposition::Fatal {
             return Err(error);
         }
-        warn!(job = %args.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
+        warn!(job = %args.request.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
         meter.set_stalled(Some(peer.id.clone()), error.message(), Some(error.code()));
         choice.failed(&peer, &error, sink.progress().seq != before);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;
