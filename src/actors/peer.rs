@@ -20,7 +20,7 @@ use crate::actors::ports::Ports;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
-use crate::actors::tasks::tasks_actor::{Tasks, TasksArgs};
+use crate::actors::tasks::tasks_actor::Tasks;
 use crate::gossip::Departure;
 use crate::store::database::Store;
 
@@ -55,11 +55,7 @@ impl JobActors {
     async fn spawn(args: &PeerArgs) -> Result<Self, ActorProcessingErr> {
         let me = args.me.clone();
         let jobs = args.jobs.clone();
-        let tasks = TasksArgs {
-            me: me.clone(),
-            jobs: jobs.clone(),
-        };
-        let (tasks, _) = Actor::spawn(None, Tasks, tasks).await?;
+        let (tasks, _) = Actor::spawn(None, Tasks, (me.clone(), jobs.clone())).await?;
         args.supervisor.adopt("tasks", tasks.get_cell());
         let placement = PlacementArgs {
             me: me.clone(),

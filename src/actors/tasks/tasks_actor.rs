@@ -39,12 +39,6 @@ use crate::mysql::stages::source_flow::{self, SourceArgs};
 /// current, but increases gossip traffic.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct TasksArgs {
-    pub me: PeerContext,
-    /// The job table, to which claims are written.
-    pub jobs: JobTable,
-}
-
 pub(crate) struct TasksState {
     me: PeerContext,
     jobs: JobTable,
@@ -331,13 +325,14 @@ impl TasksState {
 impl Actor for Tasks {
     type Msg = TasksMsg;
     type State = TasksState;
-    type Arguments = TasksArgs;
+    /// This peer, and the job table, to which claims are written.
+    type Arguments = (PeerContext, JobTable);
 
-    async fn pre_start(&self, myself: ActorRef<TasksMsg>, args: TasksArgs) -> Result<TasksState, ActorProcessingErr> {
+    async fn pre_start(&self, myself: ActorRef<TasksMsg>, (me, jobs): Self::Arguments) -> Result<TasksState, ActorProcessingErr> {
         myself.send_interval(PUBLISH_INTERVAL, || TasksMsg::Publish);
         Ok(TasksState {
-            me: args.me,
-            jobs: args.jobs,
+            me,
+            jobs,
             placement: None,
             sinks: BTreeMap::new(),
             sources: BTreeMap::new(),

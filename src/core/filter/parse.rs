@@ -196,13 +196,7 @@ impl Parser {
 
     fn sum(&mut self) -> Parse {
         let operators = [Arithmetic::Add, Arithmetic::Subtract];
-        let mut left = self.product()?;
-        while let Some(op) = operators.into_iter().find(|op| self.arithmetic_operator(*op)) {
-            self.count_operator()?;
-            let right = self.product()?;
-            left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
-        }
-        Ok(left)
+        self.arithmetic(&operators, Self::product)
     }
 
     fn product(&mut self) -> Parse {
@@ -212,11 +206,15 @@ impl Parser {
             Arithmetic::Modulo,
             Arithmetic::Divide,
         ];
-        let mut left = self.sign()?;
-        while let Some(op) = operators.into_iter().find(|op| self.arithmetic_operator(*op)) {
+        self.arithmetic(&operators, Self::sign)
+    }
+
+    /// Parses operands that are joined by left-associative operators of the same precedence.
+    fn arithmetic(&mut self, operators: &[Arithmetic], operand: fn(&mut Self) -> Parse) -> Parse {
+        let mut left = operand(self)?;
+        while let Some(&op) = operators.iter().find(|op| self.arithmetic_operator(**op)) {
             self.count_operator()?;
-            let right = self.sign()?;
-            left = Expr::Arithmetic(op, Box::new(left), Box::new(right));
+            left = Expr::Arithmetic(op, Box::new(left), Box::new(operand(self)?));
         }
         Ok(left)
     }

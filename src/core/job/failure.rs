@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, NodeId};
 use crate::core::job::merge::effective_spec;
+use crate::core::job::merge::merge_newest;
 use crate::core::job::record::{Extra, JobRecord, canonical_json};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::update_plan::static_fields;
@@ -120,10 +121,7 @@ pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: D
 
 /// Merges two lists of moves and keeps the most recent, newest first.
 pub(crate) fn merge_moves(a: &[Move], b: &[Move]) -> Vec<Move> {
-    let mut all: Vec<(String, &Move)> = a.iter().chain(b).map(|made| (canonical_json(made), made)).collect();
-    all.sort_by(|(x_text, x), (y_text, y)| (y.at_ms, y_text).cmp(&(x.at_ms, x_text)));
-    all.dedup_by(|(x, _), (y, _)| x == y);
-    all.into_iter().take(MOVES_MAX).map(|(_, made)| made.clone()).collect()
+    merge_newest(a, b, MOVES_MAX, |made| made.at_ms)
 }
 
 fn truncate(text: &str, chars_max: usize) -> String {

@@ -275,18 +275,28 @@ fn larger<'a, T: Serialize>(a: &'a T, b: &'a T) -> &'a T {
 
 /// Merges two histories and keeps the most recent events, newest first.
 pub(crate) fn merge_history(a: &[HistoryEntry], b: &[HistoryEntry]) -> Vec<HistoryEntry> {
-    let mut all: Vec<(String, &HistoryEntry)> = a.iter().chain(b).map(|entry| (canonical_json(entry), entry)).collect();
-    all.sort_by(|(x_text, x), (y_text, y)| (y.version, &y.at, &y.dot, y_text).cmp(&(x.version, &x.at, &x.dot, x_text)));
-    all.dedup_by(|(x, _), (y, _)| x == y);
-    all.into_iter().take(HISTORY_MAX).map(|(_, entry)| entry.clone()).collect()
+    merge_newest(a, b, HISTORY_MAX, |entry| (entry.version, &entry.at, &entry.dot))
 }
 
 /// Merges two lists of replaced specs and returns the most recent entries, sorted newest first.
 pub(crate) fn merge_past(a: &[PastSpec], b: &[PastSpec]) -> Vec<PastSpec> {
-    let mut all: Vec<(String, &PastSpec)> = a.iter().chain(b).map(|past| (canonical_json(past), past)).collect();
-    all.sort_by(|(x_text, x), (y_text, y)| (y.version, &y.at, &y.dot, y_text).cmp(&(x.version, &x.at, &x.dot, x_text)));
-    all.dedup_by(|(x, _), (y, _)| x == y);
-    all.into_iter().take(PAST_MAX).map(|(_, past)| past.clone()).collect()
+    merge_newest(a, b, PAST_MAX, |past| (past.version, &past.at, &past.dot))
+}
+
+/// Merges two lists, and returns the `max` distinct entries with the largest keys, largest first. The entries' JSON breaks ties,
+/// so that all peers keep the same entries.
+pub(crate) fn merge_newest<'a, T: Clone + Serialize, K: Ord>(
+    a: &'a [T],
+    b: &'a [T],
+    max: usize,
+    key: impl Fn(&'a T) -> K,
+) -> Vec<T> {
+    let sorted: BTreeMap<_, _> = a
+        .iter()
+        .chain(b)
+        .map(|entry| ((key(entry), canonical_json(entry)), entry))
+        .collect();
+    sorted.into_values().rev().take(max).cloned().collect()
 }
 
 /// Returns the claim with the higher epoch. Within one epoch, a released claim wins, then the claim with the newer source task,

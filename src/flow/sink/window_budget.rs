@@ -33,20 +33,14 @@ impl WindowBudget {
             bytes: 0,
         }
     }
-
-    fn with<T>(&self, work: impl FnOnce(&mut u64) -> T) -> T {
-        work(&mut self.left.lock())
-    }
 }
 
 impl WindowShare {
     /// Takes up to `bytes` from the budget, and returns the number of bytes taken.
     pub fn take(&mut self, bytes: u64) -> u64 {
-        let taken = self.budget.with(|left| {
-            let taken = bytes.min(*left);
-            *left -= taken;
-            taken
-        });
+        let mut left = self.budget.left.lock();
+        let taken = bytes.min(*left);
+        *left -= taken;
         self.bytes += taken;
         taken
     }
@@ -54,7 +48,7 @@ impl WindowShare {
 
 impl Drop for WindowShare {
     fn drop(&mut self) {
-        self.budget.with(|left| *left += self.bytes);
+        *self.budget.left.lock() += self.bytes;
     }
 }
 
