@@ -34,7 +34,8 @@ use crate::core::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
 use crate::flow::error::FlowError;
 use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
-use crate::mysql::verify::comparison::{self, VerifyArgs, key_text};
+use crate::mysql::verify::comparison::{self, VerifyArgs};
+use crate::mysql::verify::differences::key_text;
 use crate::timer::ticker;
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.

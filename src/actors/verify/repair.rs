@@ -23,7 +23,8 @@ use crate::core::verify::report::Repair;
 use crate::core::verify::request::{KEYS_MAX, RowsRequest, RowsResponse};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
-use crate::mysql::verify::comparison::{DifferingRow, QuerySource, RowHandler, RowIdentity, RowOutcome, rows_of};
+use crate::mysql::verify::comparison::QuerySource;
+use crate::mysql::verify::differences::{DifferingRow, RowHandler, RowIdentity, RowOutcome, rows_of};
 use crate::mysql::verify::row_repair::{RepairSql, RowRepair};
 
 /// How long repaired rows may stay locked while they are re-read from the source. It must be below the job's lock wait timeout of

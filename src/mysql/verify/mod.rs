@@ -2,6 +2,7 @@
 //! `core::verify`.
 
 pub(crate) mod comparison;
+pub(crate) mod differences;
 pub(crate) mod digester_pool;
 pub(crate) mod row_digest;
 pub(crate) mod row_repair;
