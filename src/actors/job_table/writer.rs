@@ -304,16 +304,6 @@ impl JobTableWriter {
         at: String,
     ) -> Result<Option<JobRecord>, JobTableError> {
         let known = || old.ok_or(OperationError::Absent);
-        match change {
-            JobTableChange::Claim(claim) => return Ok(Some(operations::claim(known()?, *claim))),
-            JobTableChange::Moved(made) => return Ok(Some(operations::record_move(known()?, *made))),
-            JobTableChange::Register(write) => return Ok(Some(write.apply(name, old).ok_or(OperationError::Absent)?)),
-            JobTableChange::IfHolds(seen, _) if seen != known()?.holds_digest() => {
-                return Err(OperationError::HoldsChanged.into());
-            }
-            JobTableChange::IfHolds(_, change) => return self.apply(old, name, *change, author, at),
-            _ => {}
-        }
         let mut actor = Actor {
             id: self.actor.clone(),
             next: 1,
@@ -346,9 +336,13 @@ impl JobTableWriter {
                 return Ok(mirror(&original, cluster, old, instance, &mut actor));
             }
             JobTableChange::Restore(saved) => return Ok(operations::restore(*saved, old, &mut actor)),
-            JobTableChange::Claim(_) | JobTableChange::Moved(_) | JobTableChange::Register(_) | JobTableChange::IfHolds(..) => {
-                unreachable!("these changes make no dot and were handled above")
+            JobTableChange::Claim(claim) => WriteResult::Changed(operations::claim(known()?, *claim)),
+            JobTableChange::Moved(made) => WriteResult::Changed(operations::record_move(known()?, *made)),
+            JobTableChange::Register(write) => WriteResult::Changed(write.apply(name, old).ok_or(OperationError::Absent)?),
+            JobTableChange::IfHolds(seen, _) if seen != known()?.holds_digest() => {
+                return Err(OperationError::HoldsChanged.into());
             }
+            JobTableChange::IfHolds(_, change) => return self.apply(old, name, *change, actor.author, actor.at),
         };
         Ok(match written {
             WriteResult::Unchanged => None,
