@@ -344,9 +344,8 @@ fn update_differences(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec
 /// Returns the job's current spec if the target may already have progress for the job.
 pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<JobSpec> {
     let has_progress = update_base(&view.summary(old)) != UpdateBase::Fresh;
-    let (_, entry) = old.newest_spec().filter(|_| has_progress)?;
     // If this version of `peer` cannot parse the spec, return `None`. The caller then does not compare the old and new tables.
-    serde_json::from_value(entry.spec.clone()).ok()
+    old.job_spec().filter(|_| has_progress)
 }
 
 impl ResponseText for PlanView {
