@@ -195,9 +195,8 @@ fn rename(
         steps.push(DdlStep::Rename { pairs: kept, moved });
     }
     let is_replaced = |name: &TableName| is_foreign(name) && matches!(role(name), TableRole::Known | TableRole::Missing);
-    let stays_on_target = |name: &&TableName| {
-        matches!(role(name), TableRole::Outside | TableRole::Covered) || (leaving.contains(name) && is_replaced(name))
-    };
+    let stays_on_target =
+        |name: &&TableName| matches!(role(name), TableRole::Outside | TableRole::Covered) || leaving.contains(name);
     let parents: BTreeSet<&TableName> = pairs
         .iter()
         .map(|(from, _)| from)
