@@ -288,7 +288,12 @@ fn p1_approval_covers_only_the_question_that_was_asked() {
     await_error("PEER1322");
     cluster.job_command("resume");
     let failed = await_error("PEER1318");
-    let gtid = failed["failure"]["gtid"].as_str().unwrap();
+    let gtid = failed["failure"]["text"]
+        .as_str()
+        .unwrap()
+        .split(' ')
+        .find(|word| word.contains(':'))
+        .unwrap();
     cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "keep the column"]);
     cluster.job_command("restart");
     await_error("PEER1371");

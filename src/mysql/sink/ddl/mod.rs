@@ -3,6 +3,7 @@
 mod alteration;
 pub(crate) mod context;
 pub(crate) mod dry_run;
+mod foreign_keys;
 mod journal;
 pub(crate) mod mapped;
 pub(crate) mod pending_indexes;

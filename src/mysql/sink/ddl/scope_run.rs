@@ -25,7 +25,7 @@ use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
-use crate::mysql::sink::ddl::staging;
+use crate::mysql::sink::ddl::{foreign_keys, staging};
 use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::{create, ddl_session, shared, triggers};
@@ -286,11 +286,13 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
         .collect();
     let session = committer.session().session();
     ddl_session::relax_checks(session).await?;
+    let filled = table.on_target();
+    create::drop_table(session, &meta, &filled.name).await?;
+    foreign_keys::follow_columns(session, &present, table.target_name(), &filled.name).await?;
     if table.state.is_staged {
-        staging::create(session, &meta, &table, row.old_rows == ExistingRowsAction::Emptied, &present).await?;
+        staging::create(session, &table, row.old_rows == ExistingRowsAction::Emptied, &present).await?;
     } else {
-        create::drop_table(session, &meta, table.target_name()).await?;
-        create::create_table(session, &table.on_target(), &present).await?;
+        create::create_table(session, &filled, &present).await?;
     }
     session.execute(STRICT).await.map(drop)
 }

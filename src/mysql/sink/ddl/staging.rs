@@ -17,18 +17,16 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::{create, ddl_session};
 
-/// Creates the empty staging table for `table`. If `keeps_form` is true, the staging table gets the live table's columns and
+/// Creates the staging table for `table`, which must not exist. If `keeps_form` is true, the staging table gets the live table's columns and
 /// indexes, which may include some that the source lacks. `present` lists the job's tables on the target.
 pub(super) async fn create(
     session: &mut Session,
-    meta: &Meta,
     table: &TableSchema,
     keeps_form: bool,
     present: &[TableSchema],
 ) -> Result<(), Error> {
     let mut wanted = table.live_target_definition().into_owned();
     let staging = staging_name(&wanted.name);
-    create::drop_table(session, meta, &staging).await?;
     if let Some(mut live) = inspect::definition(session, &wanted.name).await? {
         release_constraints(session, &wanted, &live).await?;
         if keeps_form {

@@ -10,7 +10,6 @@ use crate::core::disposition::Disposition;
 use crate::core::schema::compare::differences;
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::safety::doubtful_columns;
-use crate::core::stable_hash::hash64;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
 use crate::core::table::mapping::staging_name;
@@ -23,7 +22,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::alteration::{self, Alteration};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::Marker;
-use crate::mysql::sink::ddl::{mapped, staging};
+use crate::mysql::sink::ddl::{foreign_keys, mapped, staging};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
 use tracing::{info, warn};
@@ -290,7 +289,7 @@ impl Steps<'_> {
         {
             let child = child.on_target();
             for key in &child.definition.foreign_keys {
-                replace_foreign_key(self.session, self.at, &child.name, &key.name, Some(key)).await?;
+                self.replace_foreign_key(&child.name, &key.name, Some(key)).await?;
             }
         }
         (self.at.outcome, self.plan.is_renamed) = (after, false);
@@ -334,19 +333,30 @@ impl Steps<'_> {
         outcome
             .repoint(pairs, wanted)
             .map_err(|faults| self.at.violates_rules(&faults))?;
-        for child in children.iter().filter(|_| self.at.mode != DdlMode::Returning) {
+        if self.at.mode == DdlMode::Returning {
+            return Ok(());
+        }
+        for child in &children {
             let before = child.on_target();
-            let after = self.at.known(&child.name)?.on_target();
+            let after = self.at.known(&child.name)?.on_target().into_owned();
             if !table_exists(self.session, &before.name).await? {
                 continue;
             }
             let wanted = &after.definition.foreign_keys;
             for old in before.definition.foreign_keys.iter().filter(|key| !wanted.contains(key)) {
                 let new = wanted.iter().find(|new| new.name == old.name);
-                replace_foreign_key(self.session, self.at, &before.name, &old.name, new).await?;
+                self.replace_foreign_key(&before.name, &old.name, new).await?;
             }
         }
         Ok(())
+    }
+
+    async fn replace_foreign_key(&mut self, table: &TableName, name: &str, new: Option<&ForeignKey>) -> Result<(), Error> {
+        let new = new.map(|key| ForeignKey {
+            parent: self.at.referenced_name(&key.parent),
+            ..key.clone()
+        });
+        foreign_keys::replace(self.session, table, name, new.as_ref()).await
     }
 
     async fn drop_table(&mut self, name: &TableName) -> Result<(), Error> {
@@ -417,37 +427,4 @@ fn warn_generated_columns(table: &TableSchema, at: &DdlContext) {
     for column in table.definition.zoned_columns() {
         warn!(table = %table.name, column = %column.name, "a generated column depends on the time zone, and may differ on the target (PEER2046)");
     }
-}
-
-/// Replaces a foreign key of the target with `new`, or drops it. A single statement cannot drop and add a key with the same name,
-/// so the key gets a temporary name in between. That name also lets the next owner finish the work after a crash. If the table
-/// does not have the key, nothing is added.
-async fn replace_foreign_key(
-    session: &mut Session,
-    at: &DdlContext,
-    table: &TableName,
-    name: &str,
-    new: Option<&ForeignKey>,
-) -> Result<(), Error> {
-    let temporary = format!("peer_{:016x}", hash64(&[table.table.as_bytes(), name.as_bytes()]));
-    for (from, to) in [(name, temporary.as_str()), (temporary.as_str(), name)] {
-        let found = inspect::definition(session, table).await?.unwrap_or_default();
-        let is_due = |own: &ForeignKey| own.name == from && (from != name || !new.is_some_and(|new| new.is_equivalent(own)));
-        if found.foreign_keys.iter().any(is_due) {
-            let new = new.map(|key| ForeignKey {
-                name: to.into(),
-                parent: at.referenced_name(&key.parent),
-                ..key.clone()
-            });
-            let add = new.as_ref().map(|key| format!(", ADD {}", key.sql(""))).unwrap_or_default();
-            let sql = format!(
-                "ALTER TABLE {} DROP FOREIGN KEY {}{add}",
-                quote::table(table),
-                quote::identifier(from)
-            );
-            let tables: Vec<&TableName> = new.iter().map(|key| &key.parent).chain([table]).collect();
-            ddl_session::statement(session, &sql, &tables).await?;
-        }
-    }
-    Ok(())
 }
