@@ -10,7 +10,6 @@ use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::collation::SqlCollation;
-use crate::core::schema::compare::is_unchanged;
 use crate::core::schema::cursor::Cursor;
 use crate::core::schema::index::{IndexOrigin, PRIMARY};
 use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
@@ -95,9 +94,8 @@ impl<'a> DdlResolver<'a> {
         if ddl.has_rows() && labels.any(|label| label.text().contains('?')) {
             return Some("a label that the server may have printed incompletely");
         }
-        let is_altered = ddl.intent != ChangeIntent::default() || !is_unchanged(&self.known(name)?.definition, after);
         let has_keys = !after.foreign_keys.is_empty() || self.endangered_tables(ddl, name).next().is_some();
-        (may_lose_foreign_keys(ddl) && is_altered && has_keys).then_some("foreign keys of a table that is altered and renamed")
+        (may_lose_foreign_keys(ddl) && has_keys).then_some("foreign keys of a table that is altered and renamed")
     }
 
     /// Returns the table that the step defines, and how; `None` if the step defines no table.

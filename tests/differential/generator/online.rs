@@ -2,6 +2,7 @@
 
 use super::Generator;
 use crate::differential::catalog::Table;
+use crate::support::servers::Dialect;
 
 impl Generator<'_, '_> {
     /// Picks a clause that both tools accept: it keeps the primary key and the column names.
@@ -90,9 +91,13 @@ impl Generator<'_, '_> {
     /// Follows `--alter-foreign-keys-method=rebuild_constraints`.
     pub(super) fn pt_osc(&mut self) -> Option<()> {
         let refers_to_itself = |table: &Table| table.foreign_keys.iter().any(|key| key.parent == table.name);
+        // MySQL 5.7.20 can crash if both a trigger and a statement make it evaluate CONCAT in a generated column.
+        let is_mysql_5_7 = self.source == Dialect::MySql57;
+        let may_crash = |table: &Table| is_mysql_5_7 && table.definition.contains("ALWAYS AS (concat(");
         // SHOW CREATE TABLE, which the tool copies, prints some characters as `?`.
-        let is_suitable =
-            |table: &Table| table.has_numeric_primary_key() && !refers_to_itself(table) && !table.definition.contains('?');
+        let is_suitable = |table: &Table| {
+            table.has_numeric_primary_key() && !refers_to_itself(table) && !table.definition.contains('?') && !may_crash(table)
+        };
         let parents: Vec<_> = self
             .tables
             .iter()
