@@ -207,7 +207,7 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
              a later version (VECTOR needs 9.0), or omit the unsupported column from `columns` in the [[tables]] entry of {table}"
         ),
         1067 => by_hand("the rejected default value"),
-        1071 | 1072 | 1170 => by_hand("the index named in the error message, or shorten that index on the source"),
+        1071 | 1170 => by_hand("the index named in the error message, or shorten that index on the source"),
         1118 | 1139 => {
             format!("ALTER TABLE {table} ROW_FORMAT = DYNAMIC -- on the source, or make its longest columns TEXT or BLOB there")
         }

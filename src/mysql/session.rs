@@ -246,7 +246,7 @@ impl Session {
         let mut sql = String::from("SET @peer_statement = ");
         quote::push_hex(&mut sql, &[mark.as_bytes(), text].concat());
         sql.push_str("; PREPARE peer_statement FROM @peer_statement; EXECUTE peer_statement; DEALLOCATE PREPARE peer_statement");
-        self.with_timeout(limit, "a statement from the source", async |conn| conn.query_drop(sql).await)
+        self.with_timeout(limit, "a schema change", async |conn| conn.query_drop(sql).await)
             .await
     }
 

@@ -759,7 +759,7 @@ mod tests {
     /// `REFERENCE=write` creates the golden file, but never replaces it (docs/reference/stability.md).
     #[test]
     fn every_kind_of_item_has_its_golden_bytes() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3/batch.bin");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v4/batch.bin");
         let bytes = encoded(&every_item(), Compression::None);
         if std::env::var("REFERENCE").as_deref() == Ok("write") && !path.exists() {
             std::fs::write(&path, &bytes).expect("the golden file is writable");

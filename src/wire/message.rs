@@ -37,7 +37,7 @@ use crate::wire::json::Json;
 
 /// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
 /// mismatch. Peers with a different version are rejected.
-pub const WIRE_VERSION: u32 = 3;
+pub const WIRE_VERSION: u32 = 4;
 
 /// A message type with its own frame kind. If the kind has the [`DATA`] bit set, the message may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {

@@ -272,7 +272,7 @@ fn p1_column_that_the_target_already_has_gets_the_source_values() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p1_approval_covers_only_the_question_that_was_asked() {
+fn p1_approval_covers_only_the_reported_reason() {
     let mut cluster = TestCluster::builder("questions").tables(&["t"]).one_peer().build();
     cluster.job.sink = "on_ddl = \"pause\"\n".into();
     cluster.start_job();
@@ -297,6 +297,21 @@ fn p1_approval_covers_only_the_question_that_was_asked() {
     cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "keep the column"]);
     cluster.job_command("restart");
     await_error("PEER1371");
+    cluster.job_command("restart");
+    await_same(&cluster, &["t"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_unknown_change_needs_approval_to_discard_a_target_column() {
+    let cluster = TestCluster::streaming("unknown", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'x')"]);
+    await_same(&cluster, &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT DEFAULT 7"]);
+    cluster.on_source(&["ALTER TABLE {}.t CONVERT TO CHARACTER SET DEFAULT"]);
+    let failed = cluster.await_state("failed").to_string();
+    assert!(failed.contains("would discard column `own`"), "{failed}");
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
     cluster.job_command("restart");
     await_same(&cluster, &["t"]);
 }

@@ -263,6 +263,27 @@ fn existing_rows_follow_the_existing_table_policy() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn dropped_table_may_have_an_unrelated_foreign_key_of_the_same_name() {
+    let mut cluster = TestCluster::builder("namesake").one_peer().build();
+    cluster.on_source(&[
+        "CREATE TABLE {}.a (id INT PRIMARY KEY)",
+        "CREATE TABLE {}.c (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES {}.a (id))",
+        "INSERT INTO {}.a VALUES (1)",
+        "INSERT INTO {}.c VALUES (2, 1)",
+    ]);
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        "CREATE TABLE {}.a (id INT PRIMARY KEY)",
+        "CREATE TABLE {}.q (k INT PRIMARY KEY)",
+        "CREATE TABLE {}.c (id INT PRIMARY KEY, q INT, FOREIGN KEY (q) REFERENCES {}.q (k))",
+    ]);
+    cluster.job.sink = "existing_table = \"drop\"\n".into();
+    cluster.start_job();
+    assert_eq!(cluster.target_number("SELECT a FROM {}.c"), 1);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn target_table_may_have_extra_and_wider_columns() {
     let cluster = TestCluster::builder("wider").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);

@@ -343,7 +343,7 @@ fn difference(found: &ListedDifference) -> String {
         DifferenceKind::Missing => "missing on the target".to_owned(),
         DifferenceKind::Extra => "only on the target".to_owned(),
         DifferenceKind::Different if found.columns.is_empty() => {
-            "different values, possibly in a stored generated column".to_owned()
+            "different values, possibly in a stored generated column (see PEER2050)".to_owned()
         }
         DifferenceKind::Different => found.columns.iter().map(column).collect::<Vec<_>>().join(", "),
     };

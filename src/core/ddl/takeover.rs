@@ -5,15 +5,17 @@
 //! rejected statement or to apply the change by hand.
 
 /// A reason for which a statement needs an operator's approval. An approval covers only the reasons that the operator was shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "lowercase")]
-pub(crate) enum Question {
+pub(crate) enum ApprovalReason {
     /// `on_ddl` says `pause`.
     Policy,
     /// An operator has asked to skip the statement, but later rows depend on it.
     Skip,
     /// The target has no equivalent of a feature.
     Feature,
+    /// No definition of a merged table suits all of its shards.
+    Shards,
     /// The plan may discard data or leave different rows.
     Plan,
 }
@@ -24,9 +26,8 @@ pub(crate) enum Attempt {
     None,
     /// The job is waiting for an operator's approval; the statement has not run.
     Asked {
-        /// Number of restarts that had been requested when the job asked the latest question.
-        restarts: u64,
-        questions: Vec<Question>,
+        /// Each reason that the job has reported, with the number of restarts that had been requested at that time.
+        reasons: Vec<(ApprovalReason, u64)>,
         before: String,
     },
     /// The statement may have run, or may still have been running when the job's owner died.
@@ -45,15 +46,11 @@ impl Attempt {
         matches!(self, Self::Begun { .. })
     }
 
-    /// Whether an operator has restarted the job since it asked this question. `restarts` is the current number of restarts. A
+    /// Whether an operator has restarted the job since it reported this reason. `restarts` is the current number of restarts. A
     /// statement that was already started counts as approved.
-    pub(crate) fn is_approved(&self, question: Question, restarts: u64) -> bool {
+    pub(crate) fn is_approved(&self, reason: ApprovalReason, restarts: u64) -> bool {
         match self {
-            Self::Asked {
-                restarts: then,
-                questions,
-                ..
-            } => restarts > *then && questions.contains(&question),
+            Self::Asked { reasons, .. } => reasons.iter().any(|(reported, then)| *reported == reason && restarts > *then),
             attempt => attempt.is_begun(),
         }
     }

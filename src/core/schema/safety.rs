@@ -130,7 +130,8 @@ fn may_differ(
     !is_native && !is_portable(expression, result, table, target)
 }
 
-/// Whether MySQL 5.7 and 8 evaluate the expression alike.
+/// Whether MySQL 5.7 and 8 evaluate the expression alike, except that 5.7 prints the JSON number 1.0 as `1`. That exception only
+/// causes a warning, because the values that applications extract from JSON must still be computed after a migration.
 fn is_stable_in_mysql(expression: &Expression) -> bool {
     has_ascii_literals(expression)
         && expression.uses_only(&[LOGICAL, ARITHMETIC, TEXTUAL, COLLATED, DETERMINISTIC, STABLE_IN_MYSQL])

@@ -33,24 +33,31 @@ struct Recovery<'a> {
     doubtful: BTreeSet<usize>,
 }
 
+/// Returns the positions of the labels in which a server may have printed `?` in place of another character.
+pub(crate) fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
+    let has_supplementary = column
+        .collation
+        .as_ref()
+        .is_some_and(|own| SUPPLEMENTARY.contains(&own.charset()));
+    let labels = column.data_type.labels();
+    (0..labels.len())
+        .filter(|at| has_supplementary && labels[*at].text().contains('?'))
+        .collect()
+}
+
 /// Replaces the printed labels of the column by the real ones. Sends no query unless a label contains `?`.
 ///
 /// # Errors
 /// `Unsuitable` if the server does not reveal a label.
 pub(super) async fn recover(session: &mut Session, table: &TableName, column: &mut ColumnDefinition) -> Result<(), Error> {
+    let doubtful = doubtful(column);
+    if doubtful.is_empty() {
+        return Ok(());
+    }
     let is_set = matches!(column.data_type, DataType::Set(_));
     let (DataType::Enum(members) | DataType::Set(members)) = &mut column.data_type else {
         return Ok(());
     };
-    let doubtful: BTreeSet<usize> = (0..members.len()).filter(|at| members[*at].text().contains('?')).collect();
-    if doubtful.is_empty()
-        || !column
-            .collation
-            .as_ref()
-            .is_some_and(|own| SUPPLEMENTARY.contains(&own.charset()))
-    {
-        return Ok(());
-    }
     let mut recovery = Recovery {
         table,
         column: quote::identifier(&column.name),

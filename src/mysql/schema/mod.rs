@@ -3,4 +3,4 @@
 pub(crate) mod cascades;
 pub(crate) mod defaults;
 pub mod inspect;
-mod labels;
+pub(crate) mod labels;

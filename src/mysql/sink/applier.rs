@@ -16,7 +16,7 @@ use tracing::info;
 
 use crate::core::apply::group::{Group, Grouper};
 use crate::core::ddl::policy::DdlAction;
-use crate::core::ddl::takeover::Question;
+use crate::core::ddl::takeover::ApprovalReason;
 use crate::core::ids::Seq;
 use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
@@ -704,7 +704,10 @@ impl<'a> Applier<'a> {
             _ if self.target.committer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
             DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, None).await?,
             DdlAction::Apply => self.run_schema_change(ddl, DdlMode::Apply, None).await?,
-            DdlAction::Pause => self.run_schema_change(ddl, DdlMode::Apply, Some(Question::Policy)).await?,
+            DdlAction::Pause => {
+                self.run_schema_change(ddl, DdlMode::Apply, Some(ApprovalReason::Policy))
+                    .await?
+            }
         };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
         self.target.clear_tables(stop).await?;
@@ -774,7 +777,7 @@ impl<'a> Applier<'a> {
             statement: ddl.excerpt(),
             reason,
         };
-        let outcome = self.run_schema_change(ddl, DdlMode::Apply, Some(Question::Skip)).await;
+        let outcome = self.run_schema_change(ddl, DdlMode::Apply, Some(ApprovalReason::Skip)).await;
         match outcome.as_ref().err().and_then(FlowError::database_error) {
             Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
             Some(Error::DdlFailed { reason: answer, .. }) => {
@@ -788,12 +791,12 @@ impl<'a> Applier<'a> {
         &mut self,
         ddl: &Ddl,
         mode: DdlMode,
-        question: Option<Question>,
+        approval: Option<ApprovalReason>,
     ) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
         self.report.meter().start_statement(ddl.headline());
         let request = DdlRequest {
             mode,
-            question,
+            approval,
             restarts: self.job.restarts,
         };
         let mut run = Box::pin(DdlRun::begin(

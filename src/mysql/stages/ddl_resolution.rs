@@ -19,7 +19,7 @@ use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep};
 use crate::core::table::reshape;
 use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::schema::{defaults, inspect};
+use crate::mysql::schema::{defaults, inspect, labels};
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::tables;
@@ -66,7 +66,10 @@ impl<'a> DdlResolver<'a> {
             Ok(table) => self.finish(ddl, table),
             Err(reason) => {
                 warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be copied again");
-                let children: Vec<_> = self.endangered_tables(ddl, &name).filter(|table| *table != name).collect();
+                let children: Vec<_> = self
+                    .tables_with_affected_keys(ddl, &name)
+                    .filter(|table| *table != name && self.spec.sink.executes_ddl())
+                    .collect();
                 copy_instead(ddl, &children);
                 ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await
             }
@@ -79,7 +82,7 @@ impl<'a> DdlResolver<'a> {
 
     /// Returns the tables whose foreign keys may be lost, or left with the old name of their parent, if the statement rebuilds the
     /// table `name`. MariaDB and MySQL 5.7 do that if they copy and rename a table in one statement.
-    fn endangered_tables(&self, ddl: &Ddl, name: &TableName) -> impl Iterator<Item = TableName> {
+    fn tables_with_affected_keys(&self, ddl: &Ddl, name: &TableName) -> impl Iterator<Item = TableName> {
         let is_affected = move |table: &&TableSchema| {
             let mut keys = table.definition.foreign_keys.iter();
             may_lose_foreign_keys(ddl) && keys.any(|key| table.name == *name || key.parent == *name)
@@ -89,13 +92,13 @@ impl<'a> DdlResolver<'a> {
 
     /// Returns why the definition that the model computed for `name` may not be the source's; `None` if it is.
     fn doubt(&self, ddl: &Ddl, name: &TableName, after: &TableDefinition) -> Option<&'static str> {
-        let mut labels = after.columns.iter().flat_map(|column| column.data_type.labels());
         // The server itself prints the statement for CREATE TABLE … SELECT, with `?` in place of a four-byte character.
-        if ddl.has_rows() && labels.any(|label| label.text().contains('?')) {
+        if ddl.has_rows() && after.columns.iter().any(|column| !labels::doubtful(column).is_empty()) {
             return Some("a label that the server may have printed incompletely");
         }
-        let has_keys = !after.foreign_keys.is_empty() || self.endangered_tables(ddl, name).next().is_some();
-        (may_lose_foreign_keys(ddl) && has_keys).then_some("foreign keys of a table that is altered and renamed")
+        let has_keys = !after.foreign_keys.is_empty() || self.tables_with_affected_keys(ddl, name).next().is_some();
+        (may_lose_foreign_keys(ddl) && has_keys && self.spec.sink.executes_ddl())
+            .then_some("foreign keys of a table that is altered and renamed")
     }
 
     /// Returns the table that the step defines, and how; `None` if the step defines no table.

@@ -17,11 +17,12 @@ use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
+use crate::core::schema::server::ServerVersion;
 use crate::core::schema::session::sql_mode;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
+use crate::core::stream::schema_change::{DdlResolution, DdlSession, DdlStep, key_differs};
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
@@ -64,8 +65,8 @@ pub(super) struct EarlierAttempts<'a> {
     pub attempt: &'a Attempt,
     /// Whether the statement also renames the table and that rename has already been done.
     pub is_renamed: bool,
-    /// An operator has resumed the job, which had paused at this statement.
-    pub is_approved: bool,
+    /// An operator has resumed the job, which had paused because the shards contradict each other.
+    pub accepts_contradictions: bool,
 }
 
 /// A change of a target table. All its definitions are translated for the target.
@@ -130,7 +131,15 @@ pub(super) async fn plan(
     if earlier.is_renamed && doubt.is_none() {
         return Ok(unchanged(after));
     }
-    let planned = TargetChange::new(session, at, step, (before, &mut after), &others, earlier.is_approved).await?;
+    let planned = TargetChange::new(
+        session,
+        at,
+        step,
+        (before, &mut after),
+        &others,
+        earlier.accepts_contradictions,
+    )
+    .await?;
     let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
     let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
     let taken = planned.new_columns().next().filter(|_| is_anticipated);
@@ -157,11 +166,55 @@ pub(super) async fn plan(
         plan.copy = Some(ExistingRowsAction::Merged);
         return Ok(plan);
     }
-    let fix = "save what only the target has, and run `peer restart JOB` to copy the table again";
-    plan.objection = own_data.map(|data| objection(at, &format!("{reason}. A new copy would discard {data}"), fix));
+    plan.objection = own_data.map(|data| loss_objection(at, &reason, &data));
     plan.change = None;
     plan.copy = Some(ExistingRowsAction::Dropped);
     Ok(plan)
+}
+
+/// Returns the objection to the new copies that take the place of a statement that the model does not understand; `None` if they
+/// discard nothing.
+pub(super) async fn replacement_objection(session: &mut Session, at: &DdlContext) -> Result<Option<Error>, Error> {
+    if at.mode != DdlMode::Apply || !matches!(at.ddl.resolution, Some(DdlResolution::Unknown(_))) {
+        return Ok(None);
+    }
+    let tables = at
+        .ddl
+        .steps
+        .iter()
+        .flat_map(DdlStep::tables)
+        .filter_map(|name| at.outcome.table(name));
+    for table in tables.filter(|table| !table.is_archive()).collect::<Vec<_>>() {
+        let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
+        if let Some(data) = own_data(at, table, &current, &[&at.target_definition(table)]) {
+            let reason = format!("table {} must be copied again", table.name);
+            return Ok(Some(loss_objection(at, &reason, &data)));
+        }
+    }
+    Ok(None)
+}
+
+/// Describes the data that the target's table has and its source does not; `None` if there is none. `current` is the table's real
+/// definition, and `expected` holds those that the job gives it.
+fn own_data(at: &DdlContext, table: &TableSchema, current: &TableDefinition, expected: &[&TableDefinition]) -> Option<String> {
+    let is_own = |name: &str| expected.iter().all(|definition| definition.column(name).is_none());
+    let column = current
+        .columns
+        .iter()
+        .find(|column| is_own(&column.name) && !table.state.is_staged);
+    let computed = unportable_columns(&table.definition, at.server)
+        .into_iter()
+        .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
+    let skips = table.map.as_ref().is_some_and(|map| !map.skip.is_empty());
+    column
+        .map(|column| format!("column `{}`, which only the target has", column.name))
+        .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
+        .or(skips.then(|| "the effect of `filter.skip`".into()))
+}
+
+fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
+    let fix = "save what only the target has, and run `peer restart JOB` to copy the table again";
+    objection(at, &format!("{reason}. A new copy would discard {data}"), fix)
 }
 
 fn objection(at: &DdlContext, found: &str, fix: &str) -> Error {
@@ -292,10 +345,11 @@ fn require_mergeable(at: &DdlContext, step: &DdlStep, before: &TableSchema, afte
     }
 }
 
-/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter is not part of it.
+/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
 pub(super) fn definition_hash(definition: &TableDefinition) -> String {
     let text = String::from(TableDefinition {
         counter: None,
+        server: ServerVersion::default(),
         ..definition.clone()
     });
     hex256(text.as_bytes())[..60].to_owned()
@@ -447,22 +501,8 @@ impl TargetChange {
         }
     }
 
-    /// Describes the data that the target's table has and its source does not; `None` if there is none.
     fn own_data(&self, table: &TableSchema, at: &DdlContext) -> Option<String> {
-        let is_own = |name: &str| self.before.column(name).is_none() && self.after.column(name).is_none();
-        let column = self
-            .current
-            .columns
-            .iter()
-            .find(|column| is_own(&column.name) && !table.state.is_staged);
-        let computed = unportable_columns(&table.definition, at.server)
-            .into_iter()
-            .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
-        let skips = table.map.as_ref().is_some_and(|map| !map.skip.is_empty());
-        column
-            .map(|column| format!("column `{}`, which only the target has", column.name))
-            .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
-            .or(skips.then(|| "the effect of `filter.skip`".into()))
+        own_data(at, table, &self.current, &[&self.before, &self.after])
     }
 
     /// Runs the statement, if there is anything to do.

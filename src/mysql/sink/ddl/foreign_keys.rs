@@ -11,7 +11,7 @@ use crate::mysql::sink::tables::ddl_session;
 
 /// Updates the keys that refer to columns of `parent` by their old names. That happens if a new copy takes the place of the statement
 /// that renamed them. `tables` holds target definitions. The keys then refer to `replacement`, which must not exist yet.
-pub(super) async fn follow_columns(
+pub(super) async fn update_referenced_columns(
     session: &mut Session,
     tables: &[TableSchema],
     parent: &TableName,
@@ -20,10 +20,18 @@ pub(super) async fn follow_columns(
     for child in tables {
         for key in child.definition.foreign_keys.iter().filter(|key| key.parent == *parent) {
             let found = inspect::definition(session, &child.name).await?.unwrap_or_default();
-            if !found
+            // A key with the same name may be unrelated, if the child is an older table that has yet to be replaced.
+            let is_stale = |own: &ForeignKey| {
+                own.columns == key.columns
+                    && [parent, replacement].contains(&&own.parent)
+                    && own.parent_columns != key.parent_columns
+            };
+            // If the key is missing, an earlier owner may have left it with its temporary name.
+            if found
                 .foreign_keys
                 .iter()
-                .any(|own| own.name == key.name && own.parent_columns == key.parent_columns)
+                .find(|own| own.name == key.name)
+                .is_none_or(is_stale)
             {
                 let new = ForeignKey {
                     parent: replacement.clone(),

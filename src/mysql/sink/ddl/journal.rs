@@ -20,8 +20,8 @@ use crate::mysql::schema::inspect::table_exists;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 
-/// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by the job's
-/// restart count at the time of the pause, and by the questions that it has asked.
+/// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by each reason for
+/// waiting and the job's restart count at that time, as in `policy=0 plan=1`.
 const ASKED: &str = "asked ";
 /// The value of `after_hash` in the journal entry of a change that the target refused.
 const REFUSED: &str = "refused";
@@ -53,11 +53,13 @@ pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> 
 
 /// Decodes the two hash columns of a journal row.
 fn attempt(before: String, after: String) -> Attempt {
-    let mut words = after.strip_prefix(ASKED).unwrap_or_default().split(' ');
-    match words.next().and_then(|count| count.parse().ok()) {
-        Some(restarts) => Attempt::Asked {
-            restarts,
-            questions: words.filter_map(|word| word.parse().ok()).collect(),
+    let parse = |word: &str| {
+        let (reason, restarts) = word.split_once('=')?;
+        Some((reason.parse().ok()?, restarts.parse().ok()?))
+    };
+    match after.strip_prefix(ASKED) {
+        Some(words) => Attempt::Asked {
+            reasons: words.split(' ').filter_map(parse).collect(),
             before,
         },
         None if after == REFUSED => Attempt::Refused { before },
@@ -68,11 +70,10 @@ fn attempt(before: String, after: String) -> Attempt {
 fn hashes(attempt: &Attempt) -> (&str, String) {
     match attempt {
         Attempt::None => ("", String::new()),
-        Attempt::Asked {
-            restarts,
-            questions,
-            before,
-        } => (before, format!("{ASKED}{restarts} {}", questions.iter().join(" "))),
+        Attempt::Asked { reasons, before } => {
+            let mut words = reasons.iter().map(|(reason, restarts)| format!("{reason}={restarts}"));
+            (before, format!("{ASKED}{}", words.join(" ")))
+        }
         Attempt::Begun { before } => (before, String::new()),
         Attempt::Refused { before } => (before, REFUSED.to_owned()),
     }
@@ -171,14 +172,13 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::ddl::takeover::Question;
+    use crate::core::ddl::takeover::ApprovalReason;
 
     #[test]
     fn attempts_round_trip() {
         let before = || "b".to_owned();
         let asked = Attempt::Asked {
-            restarts: 3,
-            questions: vec![Question::Policy, Question::Plan],
+            reasons: vec![(ApprovalReason::Policy, 3), (ApprovalReason::Plan, 4)],
             before: before(),
         };
         for one in [

@@ -6,7 +6,7 @@
 //! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
 
 use crate::core::ddl::outcome::DdlOutcome;
-use crate::core::ddl::takeover::{Attempt, Question, TakeoverDecision, verdict};
+use crate::core::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::redactable::{Redactable, redactable};
@@ -27,6 +27,7 @@ use crate::mysql::sink::ddl::journal::{self, Intent, Marker};
 use crate::mysql::sink::ddl::steps::{StepPlan, Steps};
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::shared;
+use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use tracing::warn;
 
@@ -35,7 +36,7 @@ use tracing::warn;
 pub(crate) struct DdlRequest {
     pub mode: DdlMode,
     /// Set if an operator must approve the change, whatever it does.
-    pub question: Option<Question>,
+    pub approval: Option<ApprovalReason>,
     /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
     /// at this change, the change counts as approved.
     pub restarts: u64,
@@ -111,14 +112,14 @@ impl DdlRun {
         };
         run.require_sole_writer().await?;
         let missing = run.at.missing_features();
-        let questions: Vec<Question> = request
-            .question
+        let reasons: Vec<ApprovalReason> = request
+            .approval
             .into_iter()
-            .chain((!missing.is_empty()).then_some(Question::Feature))
+            .chain((!missing.is_empty()).then_some(ApprovalReason::Feature))
             .collect();
-        let is_approved = |question: &Question| run.attempt.is_approved(*question, run.restarts);
-        if !matches!(run.attempt, Attempt::Refused { .. }) && !questions.iter().all(is_approved) {
-            run.record_pause(&questions, committer).await?;
+        let is_approved = |reason: &ApprovalReason| run.attempt.is_approved(*reason, run.restarts);
+        if !matches!(run.attempt, Attempt::Refused { .. }) && !reasons.iter().all(is_approved) {
+            run.record_pause(&reasons, committer).await?;
             return Err(if missing.is_empty() {
                 approval_required(ddl)
             } else {
@@ -146,11 +147,10 @@ impl DdlRun {
         Ok(())
     }
 
-    /// Records in the journal that the job is waiting for an operator to answer these questions, unless that is already recorded.
-    async fn record_pause(&mut self, new: &[Question], committer: &mut Committer) -> Result<(), Error> {
-        let (before, mut questions) = match self.attempt.clone() {
-            Attempt::Asked { questions, .. } if new.iter().all(|question| questions.contains(question)) => return Ok(()),
-            Attempt::Asked { before, questions, .. } => (before, questions),
+    /// Records in the journal that the job is waiting for an operator for these reasons, unless that is already recorded.
+    async fn record_pause(&mut self, new: &[ApprovalReason], committer: &mut Committer) -> Result<(), Error> {
+        let (before, mut reasons) = match self.attempt.clone() {
+            Attempt::Asked { before, reasons } => (before, reasons),
             Attempt::Refused { before } => (before, Vec::new()),
             Attempt::None | Attempt::Begun { .. } => {
                 let altered = self
@@ -165,19 +165,13 @@ impl DdlRun {
                 (alteration::definition_hash(&current.unwrap_or_default()), Vec::new())
             }
         };
-        questions.extend(new);
-        let restarts = self.restarts;
-        write_intent(
-            &self.at.ddl,
-            &Attempt::Asked {
-                restarts,
-                questions,
-                before,
-            },
-            committer,
-        )
-        .await
-        .map(drop)
+        let known = reasons.len();
+        reasons.extend(new.iter().map(|reason| (*reason, self.restarts)));
+        let reasons: Vec<_> = reasons.into_iter().unique_by(|(reason, _)| *reason).collect();
+        if reasons.len() > known {
+            write_intent(&self.at.ddl, &Attempt::Asked { reasons, before }, committer).await?;
+        }
+        Ok(())
     }
 
     fn renames(&self) -> bool {
@@ -195,7 +189,7 @@ impl DdlRun {
         let earlier = EarlierAttempts {
             attempt: &self.attempt,
             is_renamed: self.plan.is_renamed,
-            is_approved: self.attempt.is_approved(Question::Plan, self.restarts),
+            accepts_contradictions: self.attempt.is_approved(ApprovalReason::Shards, self.restarts),
         };
         // First record any information about the online schema change tool (gh-ost or pt-online-schema-change), because the plan
         // for swapping in the ghost table depends on it.
@@ -206,6 +200,7 @@ impl DdlRun {
         }
         let session = &mut self.session;
         let at = &self.at;
+        let mut objection = alteration::replacement_objection(session, at).await?;
         for step in &at.ddl.steps {
             match step {
                 DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
@@ -213,16 +208,7 @@ impl DdlRun {
                         .plan
                         .alteration
                         .insert(alteration::plan(session, at, step, earlier).await?);
-                    match alteration.objection.take() {
-                        Some(objection) if earlier.is_approved => {
-                            warn!(%objection, "continuing, because an operator has approved the schema change")
-                        }
-                        Some(objection) => {
-                            self.has_objection = true;
-                            return Err(objection);
-                        }
-                        None => {}
-                    }
+                    objection = alteration.objection.take();
                     self.planned_attempt = alteration.change.as_ref().map(TargetChange::attempt);
                 }
                 DdlStep::Exchange { table, with, .. } if can_exchange(session, at, [table, with]).await? => {
@@ -233,6 +219,16 @@ impl DdlRun {
                 }
                 _ => {}
             }
+        }
+        match objection {
+            Some(objection) if self.attempt.is_approved(ApprovalReason::Plan, self.restarts) => {
+                warn!(%objection, "continuing, because an operator has approved the schema change");
+            }
+            Some(objection) => {
+                self.has_objection = true;
+                return Err(objection);
+            }
+            None => {}
         }
         Ok(())
     }
@@ -270,8 +266,11 @@ impl DdlRun {
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
     /// that the job is waiting for an operator.
     pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
-        if self.has_objection || matches!(error, Error::ShardsDisagree { .. }) {
-            return self.record_pause(&[Question::Plan], committer).await;
+        if self.has_objection {
+            return self.record_pause(&[ApprovalReason::Plan], committer).await;
+        }
+        if matches!(error, Error::ShardsDisagree { .. }) {
+            return self.record_pause(&[ApprovalReason::Shards], committer).await;
         }
         if !self.is_refused {
             return Ok(());

@@ -288,7 +288,7 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
     ddl_session::relax_checks(session).await?;
     let filled = table.on_target();
     create::drop_table(session, &meta, &filled.name).await?;
-    foreign_keys::follow_columns(session, &present, table.target_name(), &filled.name).await?;
+    foreign_keys::update_referenced_columns(session, &present, table.target_name(), &filled.name).await?;
     if table.state.is_staged {
         staging::create(session, &table, row.old_rows == ExistingRowsAction::Emptied, &present).await?;
     } else {

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use itertools::Itertools;
+
 use crate::core::check::finding::{Check, Finding};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
@@ -238,7 +240,7 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
         let plain = unportable_columns(definition, server);
         let generated = definition.columns.iter().filter_map(|column| {
             let effect = if plain.contains(&column.name) && !present.contains(name) {
-                "is an ordinary column, which the job fills"
+                "becomes an ordinary column"
             } else if doubtful_columns(definition, server).contains(&column) {
                 "may get other values than on the source"
             } else {
@@ -246,8 +248,8 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
             };
             Some(format!("the generated column `{}` {effect}", column.name))
         });
-        let notes = generated.chain(for_target(definition, &name.table, server).notes);
-        changes.extend(notes.map(|note| format!("in {name}, {note}")));
+        let notes = generated.chain(for_target(definition, &name.table, server).notes).join("; ");
+        changes.extend((!notes.is_empty()).then(|| format!("{name} ({notes})")));
         let used = definition.columns.iter().filter_map(|column| column.collation.as_ref());
         collations.extend(
             used.filter(|own| own.nearest_on(server) != **own)
@@ -259,7 +261,8 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
         Check::new(ErrorCode::DefinitionTranslated, &format!("definitions on {server}")).warn(
             list(&changes),
             "the source's definitions. Applications may notice these changes after a switch",
-            "before you switch applications to the target, review these tables there, and alter them as needed",
+            "before you switch applications to the target, alter these tables there as needed: nothing fills a formerly generated \
+             column once the job has ended. To keep such a column generated, create its table on the target beforehand",
         )
     })
 }
