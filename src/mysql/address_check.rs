@@ -28,7 +28,7 @@ impl<'a> AddressCheck<'a> {
     /// Takes the lock in `session`, which must stay connected while the check runs.
     pub(crate) async fn begin(session: &mut Session, database: &'a DatabaseSpec) -> Result<Self, Error> {
         let lock = format!("peer-address-{:016x}", rand::random::<u64>());
-        session.execute(format!("DO GET_LOCK('{lock}', 0)")).await?;
+        session.get_lock(&lock, Duration::ZERO).await?;
         Ok(Self {
             database,
             lock,
@@ -66,8 +66,7 @@ impl<'a> AddressCheck<'a> {
 
     async fn other_server(&self) -> Result<Option<Error>, Error> {
         let mut session = Session::connect(self.database).await?;
-        let sql = format!("SELECT IS_USED_LOCK('{}') IS NOT NULL", self.lock);
-        let is_same = session.first(sql).await? == Some(true);
+        let is_same = session.lock_holder(&self.lock).await?.is_some();
         let found = match session.server_uuid() {
             uuid if uuid == self.server_uuid => "a server that was restarted or replaced by a clone".to_owned(),
             uuid => format!("server {uuid} instead of {}", self.server_uuid),

@@ -281,6 +281,24 @@ impl Session {
         row.map(|row| self.convert(row)).transpose()
     }
 
+    /// Whether a query returns a row.
+    pub(crate) async fn exists(&mut self, sql: impl AsRef<str>) -> Result<bool, Error> {
+        Ok(self.first::<Row>(sql).await?.is_some())
+    }
+
+    /// Takes a user lock, which the server releases when the session ends. Returns false if another session still holds the
+    /// lock after `wait`, which is rounded down to seconds.
+    pub(crate) async fn get_lock(&mut self, name: &str, wait: Duration) -> Result<bool, Error> {
+        let sql = format!("SELECT GET_LOCK({}, {})", quote::text(name), wait.as_secs());
+        Ok(self.first(sql).await? == Some(Some(true)))
+    }
+
+    /// Returns the ID of the connection that holds a user lock.
+    pub(crate) async fn lock_holder(&mut self, name: &str) -> Result<Option<u64>, Error> {
+        let sql = format!("SELECT IS_USED_LOCK({})", quote::text(name));
+        Ok(self.first(sql).await?.flatten())
+    }
+
     /// Returns at most `rows_max` rows of a query. The remaining rows are still received and count towards `bytes_max`, so an
     /// oversized result is an error.
     fn query<'a>(&'a mut self, sql: &'a str, bytes_max: usize, rows_max: usize) -> BoxFuture<'a, Result<Vec<Row>, Error>> {

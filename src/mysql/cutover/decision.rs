@@ -43,7 +43,7 @@ fn access_of(sum: u8, is_offline: bool) -> WriteAccess {
 impl<'a> LockedDecision<'a> {
     /// Takes the lock and reads the row. Creates the table if it is missing.
     pub(super) async fn lock(session: &'a mut Session, meta: &Meta, terms: &'a CutoverParams) -> Result<Self, Error> {
-        if session.first::<Option<bool>>("SELECT GET_LOCK('peer-cutover', 2)").await? != Some(Some(true)) {
+        if !session.get_lock("peer-cutover", Duration::from_secs(2)).await? {
             return Err(Error::lost(
                 session.address(),
                 "another peer is running a switch on this server",

@@ -75,7 +75,7 @@ pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Res
         "SELECT 1 FROM information_schema.TABLES WHERE {}",
         quote::table_condition(name)
     );
-    Ok(session.first::<u32>(sql).await?.is_some())
+    session.exists(sql).await
 }
 
 /// Restores the settings that `BEGIN_PRINTING` saved, and returns the outcome.

@@ -129,7 +129,7 @@ async fn base_table_exists(session: &mut Session, name: &TableName) -> Result<bo
         "SELECT 1 FROM information_schema.TABLES WHERE {} AND TABLE_TYPE <> 'VIEW'",
         quote::table_condition(name)
     );
-    Ok(session.first::<u32>(sql).await?.is_some())
+    session.exists(sql).await
 }
 
 /// Fails if the account may not read the table. Such a table would look as if it had been dropped, and the job would drop it on

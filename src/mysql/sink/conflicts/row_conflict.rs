@@ -262,7 +262,7 @@ impl RowWriter<'_> {
             self.sql.quoted_name(),
             self.sql.key_condition(row)?
         );
-        if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
+        if self.apply.session().exists(select).await? || !change.is_whole {
             return Ok(change.before.is_some());
         }
         // If the insert fails, it has locked the row that it collided with. That row may have a different key, which leaves this
@@ -355,7 +355,7 @@ impl RowWriter<'_> {
             self.sql.quoted_name(),
             images.join(" OR ")
         );
-        Ok(self.apply.session().first::<u8>(sql).await?.is_some())
+        self.apply.session().exists(sql).await
     }
 
     /// Returns false if an existing row has one of this row's unique values.

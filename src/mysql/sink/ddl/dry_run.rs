@@ -98,7 +98,7 @@ impl<'a> Scratch<'a> {
         session.execute("SET SESSION lock_wait_timeout = 1").await?;
         let prefix = format!("{PREFIX}{}_", session.connection_id());
         let schema = shadow_schema(meta.schema());
-        lock_schema(session, &schema, SCHEMA_WAIT).await?;
+        lock_schema(session, &schema).await?;
         let laid_out = prepare_schema(session, &schema, &prefix).await;
         release_schema(session, &schema).await?;
         laid_out?;
@@ -247,7 +247,7 @@ impl<'a> Scratch<'a> {
         drop_tables(self.session, &self.schema, &self.made).await?;
         log_statements(self.session, true).await?;
         let session = self.session;
-        lock_schema(session, &self.schema, SCHEMA_WAIT).await?;
+        lock_schema(session, &self.schema).await?;
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME <> {}",
             quote::text(&self.schema),
@@ -306,16 +306,13 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
             .strip_prefix(PREFIX)
             .and_then(|rest| rest.split('_').next())
             .unwrap_or_default();
-        let sql = format!("SELECT IS_FREE_LOCK({})", quote::text(&format!("{PREFIX}{number}_")));
-        if session.first::<Option<i64>>(sql).await?.flatten() == Some(1) {
+        if session.lock_holder(&format!("{PREFIX}{number}_")).await?.is_none() {
             left.push(name);
         }
     }
     drop_tables(session, schema, &left).await?;
     // The server holds this lock until the session ends, for whatever reason.
-    session
-        .first::<Option<i64>>(format!("SELECT GET_LOCK({}, 0)", quote::text(prefix)))
-        .await?;
+    session.get_lock(prefix, Duration::ZERO).await?;
     let sql = format!(
         "CREATE TABLE {} (one INT PRIMARY KEY) ENGINE=InnoDB",
         quote::qualified(schema, prefix)
@@ -324,14 +321,12 @@ async fn prepare_schema(session: &mut Session, schema: &str, prefix: &str) -> Re
 }
 
 /// Creates the shadow schema and locks it against other jobs.
-async fn lock_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
-    let sql = format!("SELECT GET_LOCK({}, {})", schema_lock_name(schema), wait.as_secs());
-    let taken: Option<Option<i64>> = session.first(sql).await?;
-    if taken.flatten() != Some(1) {
+async fn lock_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+    if !session.get_lock(&schema_lock_name(schema), SCHEMA_WAIT).await? {
         return Err(Error::timed_out(
             session.address(),
             "the request to lock the shadow schema, which other jobs normally hold for only milliseconds",
-            wait,
+            SCHEMA_WAIT,
         ));
     }
     create::ensure_schema(session, schema, None).await?;
@@ -344,12 +339,12 @@ async fn lock_schema(session: &mut Session, schema: &str, wait: Duration) -> Res
 }
 
 async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
-    let sql = format!("SELECT RELEASE_LOCK({})", schema_lock_name(schema));
+    let sql = format!("SELECT RELEASE_LOCK({})", quote::text(&schema_lock_name(schema)));
     session.first::<Option<i64>>(sql).await.map(drop)
 }
 
 fn schema_lock_name(schema: &str) -> String {
-    quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
+    hex256(format!("shadow\n{schema}").as_bytes())[..60].to_owned()
 }
 
 async fn drop_tables(session: &mut Session, schema: &str, tables: &[String]) -> Result<(), Error> {

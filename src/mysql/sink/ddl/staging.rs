@@ -128,7 +128,7 @@ async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &T
         quote::text(&other.schema),
         quote::text(&other.table)
     );
-    if session.first::<u32>(sql).await?.is_none() || !table_exists(session, live).await? {
+    if !session.exists(sql).await? || !table_exists(session, live).await? {
         return Ok(());
     }
     let sql = format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other));

@@ -33,8 +33,7 @@ pub(crate) async fn register(
     apply: &mut Session,
 ) -> Result<(), Error> {
     let lock = lock_name(job, epoch, apply.connection_id());
-    let taken: Option<Option<i64>> = apply.first(format!("SELECT GET_LOCK({}, 0)", quote::text(&lock))).await?;
-    if taken.flatten() != Some(1) {
+    if !apply.get_lock(&lock, Duration::ZERO).await? {
         return Err(apply.unexpected("a user lock held by another session", "a lock that only this session uses"));
     }
     let sql = format!(

@@ -202,8 +202,7 @@ pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> R
 }
 
 pub(crate) async fn has_rows(session: &mut Session, name: &TableName) -> Result<bool, Error> {
-    let sql = format!("SELECT 1 FROM {} LIMIT 1", quote::table(name));
-    Ok(session.first::<u32>(sql).await?.is_some())
+    session.exists(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await
 }
 
 /// Fails if the table exists and has rows.

@@ -133,13 +133,9 @@ fn may_define_in(session: &Session, schema: &str) -> bool {
 /// Takes the job's user lock. If a session of an older owner still holds the lock, that session is killed.
 pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     // User locks are server-wide, and another cluster may run a job of the same name with its own meta schema.
-    let name = quote::text(&hex256(format!("ddl\n{}\n{job}", meta.schema()).as_bytes())[..60]);
+    let name = &hex256(format!("ddl\n{}\n{job}", meta.schema()).as_bytes())[..60];
     let deadline = Instant::now() + CLEAR_TIMEOUT;
-    loop {
-        let taken: Option<Option<i64>> = session.first(format!("SELECT GET_LOCK({name}, 0)")).await?;
-        if taken.flatten() == Some(1) {
-            return Ok(());
-        }
+    while !session.get_lock(name, Duration::ZERO).await? {
         if Instant::now() >= deadline {
             return Err(Error::timed_out(
                 session.address(),
@@ -147,12 +143,12 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
                 CLEAR_TIMEOUT,
             ));
         }
-        let holder: Option<Option<u64>> = control.first(format!("SELECT IS_USED_LOCK({name})")).await?;
-        if let Some(conn_id) = holder.flatten() {
+        if let Some(conn_id) = control.lock_holder(name).await? {
             registered_session::kill(control, conn_id).await?;
         }
         sleep(CLEAR_DELAY).await;
     }
+    Ok(())
 }
 
 /// Like `statement`, under those settings of a source's session that determine the values of existing rows.
