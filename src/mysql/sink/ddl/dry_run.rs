@@ -10,8 +10,7 @@
 //! and replicas create and drop the same empty tables. The creation of the schema is always logged, because the logged statements
 //! of another trial may need the schema on replicas too.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -21,7 +20,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::safety::unportable_columns;
 use crate::core::scope::protected_schemas::shadow_schema;
-use crate::core::stable_hash::hex256;
+use crate::core::stable_hash::{hash64, hex256};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
@@ -85,8 +84,8 @@ struct Scratch<'a> {
     made: Vec<String>,
     /// The definitions of the job's tables that were created, under their scratch names.
     tables: Vec<TableSchema>,
-    /// Pairs of a scratch name and the real name that it represents.
-    names: RefCell<Vec<(String, String)>>,
+    /// The real name that each scratch name represents.
+    names: BTreeMap<String, String>,
 }
 
 impl<'a> Scratch<'a> {
@@ -108,7 +107,7 @@ impl<'a> Scratch<'a> {
             session,
             schema,
             prefix,
-            names: RefCell::default(),
+            names: BTreeMap::new(),
         })
     }
 
@@ -124,7 +123,7 @@ impl<'a> Scratch<'a> {
                 answers.untried += alike;
                 continue;
             }
-            match self.create(table, at, &places).await {
+            match self.create(table, &places).await {
                 Ok(()) => answers.taken += alike,
                 Err(error) if error.is_lock_conflict() => answers.untried += alike,
                 Err(error)
@@ -146,32 +145,25 @@ impl<'a> Scratch<'a> {
         Ok(answers)
     }
 
-    async fn create(&mut self, table: &TableSchema, at: usize, places: &TableGroups<'_>) -> Result<(), Error> {
+    async fn create(&mut self, table: &TableSchema, places: &TableGroups<'_>) -> Result<(), Error> {
         create::require_features(table, self.session.flavor().server())?;
-        for parent in table
-            .definition
-            .parents()
-            .into_iter()
-            .filter(|parent| places.find(parent).is_none())
-        {
-            self.create_stub_parent(parent).await?;
+        for parent in table.definition.parents() {
+            if places.find(parent).is_none() {
+                self.create_stub_parent(parent, places).await?;
+            }
         }
-        let name = self.scratch_name("t", at, &table.name.table);
-        let moved = self.moved(table, &name, |parent| match places.find(parent) {
-            Some(at) => self.scratch_name("t", at, &parent.table),
-            None => self.stub_name(parent),
-        });
+        let moved = self.moved(table, places);
         create::create_table(self.session, &moved, &self.tables).await?;
-        self.made.push(name);
+        self.made.push(moved.name.table.clone());
         self.tables.push(moved);
         Ok(())
     }
 
     /// Creates an empty copy of an existing parent table on the target, so that foreign keys can be tested without touching the
     /// real table. No copy is created for a missing parent, because the job will find it missing too.
-    async fn create_stub_parent(&mut self, parent: &TableName) -> Result<(), Error> {
-        let name = self.stub_name(parent);
-        if self.made.contains(&name) || !self.session.allowed_schemas().allows(&parent.schema) {
+    async fn create_stub_parent(&mut self, parent: &TableName, places: &TableGroups<'_>) -> Result<(), Error> {
+        let name = self.scratch_table(parent, places);
+        if self.made.contains(&name.table) || !self.session.allowed_schemas().allows(&parent.schema) {
             return Ok(());
         }
         let Ok(Some(mut definition)) = inspect::definition(self.session, parent).await else {
@@ -179,42 +171,42 @@ impl<'a> Scratch<'a> {
         };
         definition.foreign_keys.clear();
         definition.checks.clear();
-        let stub = TableSchema::defined(TableName::new(&self.schema, &name), definition);
+        let stub = TableSchema::defined(name, definition);
         // A stand-in that cannot be created is treated as a missing table.
         if create::create_table(self.session, &stub, &[]).await.is_ok() {
-            self.made.push(name);
+            self.made.push(stub.name.table);
         }
         Ok(())
     }
 
     /// Returns the table under a scratch name. Constraint names must be unique in a schema, so each constraint gets a name that no
     /// other test uses.
-    fn moved(&self, table: &TableSchema, name: &str, parent: impl Fn(&TableName) -> String) -> TableSchema {
+    fn moved(&mut self, table: &TableSchema, places: &TableGroups<'_>) -> TableSchema {
+        let name = self.scratch_table(&table.name, places);
         let mut definition = TableDefinition::clone(&table.definition);
         definition.make_plain(&unportable_columns(&table.definition, self.session.flavor().server()));
-        definition.map_parents(|old| Some(TableName::new(&self.schema, parent(old))));
+        definition.map_parents(|parent| Some(self.scratch_table(parent, places)));
         let keys = definition.foreign_keys.iter_mut().map(|key| &mut key.name);
         for name in keys.chain(definition.checks.iter_mut().map(|check| &mut check.name)) {
-            let number = self.names.borrow().len();
-            *name = self.scratch_name("c", number, name);
+            *name = self.scratch_name(&format!("c{}", self.names.len()), name);
         }
-        TableSchema::defined(TableName::new(&self.schema, name), definition)
+        TableSchema::defined(name, definition)
+    }
+
+    /// Returns the scratch table that represents one of the job's tables, or a parent outside the job.
+    fn scratch_table(&mut self, table: &TableName, places: &TableGroups<'_>) -> TableName {
+        let label = match places.find(table) {
+            Some(at) => format!("t{at}"),
+            None => format!("p{:x}", hash64(&[table.schema.as_bytes(), table.table.as_bytes()])),
+        };
+        let name = self.scratch_name(&label, &table.table);
+        TableName::new(&self.schema, name)
     }
 
     /// Returns a name like `peer_try_7_t3_`. The trailing underscore ensures that no such name is a prefix of another.
-    fn scratch_name(&self, kind: &str, number: usize, stands_for: &str) -> String {
-        let name = format!("{}{kind}{number}_", self.prefix);
-        let mut names = self.names.borrow_mut();
-        if !names.iter().any(|(known, _)| *known == name) {
-            names.push((name.clone(), stands_for.to_owned()));
-        }
-        name
-    }
-
-    fn stub_name(&self, parent: &TableName) -> String {
-        let hash = crate::core::stable_hash::hash64(&[parent.schema.as_bytes(), parent.table.as_bytes()]);
-        let name = format!("{}p{hash:x}_", self.prefix);
-        self.names.borrow_mut().push((name.clone(), parent.table.clone()));
+    fn scratch_name(&mut self, label: &str, stands_for: &str) -> String {
+        let name = format!("{}{label}_", self.prefix);
+        self.names.entry(name.clone()).or_insert_with(|| stands_for.to_owned());
         name
     }
 
@@ -228,7 +220,7 @@ impl<'a> Scratch<'a> {
                 mut message,
                 ..
             } => {
-                for (name, stands_for) in self.names.borrow().iter() {
+                for (name, stands_for) in &self.names {
                     message = message.map(|text| text.replace(name, stands_for));
                 }
                 Error::Server {
