@@ -226,9 +226,10 @@ impl TableFacts {
     pub fn on_target(&self) -> TableSchema {
         let ordinal = |name: &String| self.columns.iter().position(|column| column.name.to_lowercase() == *name);
         let columns = self.key.iter().filter_map(ordinal).collect();
+        let index = self.definition.as_ref().and_then(TableDefinition::row_key);
         TableSchema {
             key: self.has_key.then(|| RowKey {
-                index: "PRIMARY".into(),
+                index: index.map_or("PRIMARY", |index| &index.name).into(),
                 columns,
             }),
             definition: self.definition.clone().unwrap_or_default().into(),

@@ -175,6 +175,18 @@ impl TableDefinition {
         self.indexes.iter().find(|index| is_same_name(&index.name, name))
     }
 
+    /// Returns the columns that every INSERT must supply, because they have no default.
+    pub fn required_columns(&self) -> Vec<String> {
+        let is_required = |column: &&ColumnDefinition| {
+            !column.is_nullable && column.default.is_none() && column.generated.is_none() && !column.is_auto_increment
+        };
+        self.columns
+            .iter()
+            .filter(is_required)
+            .map(|column| column.name.clone())
+            .collect()
+    }
+
     pub fn is_innodb(&self) -> bool {
         self.engine.is_none()
     }

@@ -6,7 +6,9 @@
 //! table may have wider types, provided that they store every source value in the same form. It may also have extra columns,
 //! provided that an insert can omit them.
 
-use crate::core::table::schema::{Column, ColumnKind};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::index::Index;
+use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
 /// Returns the capacity in bytes of a TEXT or BLOB with a length prefix of this size.
 fn capacity(length_bytes: u8) -> u64 {
@@ -98,6 +100,19 @@ pub(crate) fn column_differences(wanted: &[Column], found: &[Column], needed: &[
         mismatches.push("its columns in a different order".to_owned());
     }
     mismatches
+}
+
+/// Describes the key of `wanted` if the existing table lacks it. A key on a column prefix does not count, because it could treat
+/// two different rows of the source as one.
+pub(crate) fn key_difference(wanted: &TableSchema, found: &TableDefinition) -> Option<String> {
+    let name = &wanted.key.as_ref()?.index;
+    let columns = wanted.key_names();
+    let found = found
+        .index(name)
+        .filter(|index| index.is_unique())
+        .and_then(Index::whole_columns);
+    let is_same = found.is_some_and(|found| found.iter().map(|name| name.to_lowercase()).eq(columns.iter().cloned()));
+    (!is_same).then(|| format!("no unique key `{name}` of {}", columns.join(", ")))
 }
 
 fn column_difference(wanted: &Column, found: &Column) -> Option<String> {

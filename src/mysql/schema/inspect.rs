@@ -174,16 +174,6 @@ pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BT
     Ok(collations)
 }
 
-/// Names of the columns that every INSERT must supply, because they have no default.
-pub async fn required_columns(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
-    let sql = format!(
-        "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL \
-         AND IFNULL(GENERATION_EXPRESSION, '') = '' AND EXTRA NOT LIKE '%auto_increment%'",
-        tables_condition(std::slice::from_ref(name))
-    );
-    session.rows(sql).await
-}
-
 /// Lets the session see generated invisible primary keys.
 pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error> {
     set_if_supported(session, SHOW_HIDDEN_KEYS).await
@@ -347,12 +337,6 @@ fn tables_condition(names: &[TableName]) -> String {
     let schemas: Vec<String> = by_schema.keys().map(|schema| quote::text(schema)).collect();
     let conditions: Vec<String> = by_schema.into_iter().map(of_schema).collect();
     format!("(TABLE_SCHEMA IN ({}) AND ({}))", schemas.join(", "), conditions.join(" OR "))
-}
-
-/// Returns a table's columns in definition order; empty if the table does not exist.
-pub(crate) async fn columns(session: &mut Session, name: &TableName) -> Result<Vec<Column>, Error> {
-    let found = definition(session, name).await?.unwrap_or_default();
-    Ok(Column::all(&found))
 }
 
 /// Returns the columns of each table in definition order. A table is omitted if it does not exist or its definition cannot be read.

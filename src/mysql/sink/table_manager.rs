@@ -8,7 +8,7 @@ use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
 use crate::core::stream::item::CopyPlan;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -174,8 +174,8 @@ impl<'a> TableManager<'a> {
         };
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
-            let found = inspect::columns(owner.control(), &source.on_target().name).await?;
-            source.keep_generated(&found);
+            let found = inspect::definition(owner.control(), &source.on_target().name).await?;
+            source.keep_generated(&Column::all(&found.unwrap_or_default()));
         }
         let table = source.on_target().into_owned();
         let prepared = create_if_missing(session.session(), &table, existing_tables, content, existing).await;

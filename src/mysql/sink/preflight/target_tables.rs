@@ -22,7 +22,7 @@ use crate::mysql::preflight::source_values::check_generated_values;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
-use crate::mysql::sink::tables::create::require_innodb;
+use crate::mysql::sink::tables::create::{has_rows, require_innodb};
 use crate::mysql::suggested_sql::rename_to_backup;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
@@ -101,21 +101,12 @@ async fn check_table(
         }
         Err(error) => return Err(error),
     };
-    let needed = inspect::required_columns(session, name).await?;
-    let different = schemas
-        .first()
-        .map(|schema| differences(table, schema, &needed, session.flavor()))
-        .unwrap_or_default();
     if existing == Some(ExistingTable::Drop) {
-        return data_loss_warning(
-            session,
-            name,
-            check,
-            "the table will be dropped and recreated with the source's definition",
-        )
-        .await;
+        let consequence = "the table will be dropped and recreated with the source's definition";
+        return data_loss_warning(session, name, check, consequence).await;
     }
     let away = rename_to_backup(name);
+    let different = differences(table, &schemas[0], session.flavor());
     if !different.is_empty() {
         return Ok(check.fail(
             list(&different),
@@ -126,38 +117,28 @@ async fn check_table(
             format!("{away}; -- the job then recreates the table; or alter it to match the source's definition"),
         ));
     }
-    let sql = format!("SELECT 1 FROM {} LIMIT 1", quote::table(name));
-    if let Some(existing) = existing
-        && session.first::<u8>(sql).await?.is_some()
-    {
-        match existing {
-            ExistingTable::Empty | ExistingTable::Drop => {}
-            ExistingTable::Truncate => {
-                return data_loss_warning(session, name, check, "they will be deleted before the copy").await;
-            }
-            ExistingTable::Merge if !table.has_key => {
-                let found = "existing rows and no key";
-                let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
-                let fix = format!("{away}; -- or give the source's table a primary key");
-                return Ok(check.fail(found, expected, fix));
-            }
-            ExistingTable::Merge => {
-                return data_loss_warning(
-                    session,
-                    name,
-                    check,
-                    "they are kept, unless the source has a row with the same key",
-                )
-                .await;
-            }
-        }
-        return Ok(check.fail(
-            "existing rows",
-            "a table that is empty or does not exist, because the table is about to be copied",
-            format!("{away}; -- or empty it with TRUNCATE TABLE, or set start = \"now\" if it is identical to the source table"),
-        ));
+    if existing.is_none() || !has_rows(session, name).await? {
+        return Ok(check.ok("exists, with a compatible definition"));
     }
-    Ok(check.ok("exists, with a compatible definition"))
+    let consequence = match existing {
+        Some(ExistingTable::Truncate) => "they will be deleted before the copy",
+        Some(ExistingTable::Merge) if table.has_key => "they are kept, unless the source has a row with the same key",
+        Some(ExistingTable::Merge) => {
+            let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
+            let fix = format!("{away}; -- or give the source's table a primary key");
+            return Ok(check.fail("existing rows and no key", expected, fix));
+        }
+        _ => {
+            return Ok(check.fail(
+                "existing rows",
+                "a table that is empty or does not exist, because the table is about to be copied",
+                format!(
+                    "{away}; -- or empty it with TRUNCATE TABLE, or set start = \"now\" if it is identical to the source table"
+                ),
+            ));
+        }
+    };
+    data_loss_warning(session, name, check, consequence).await
 }
 
 /// Returns a warning that describes what the job is configured to do with the table's existing rows.
@@ -218,14 +199,19 @@ fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> T
 }
 
 /// Returns how the table differs from the source table.
-fn differences(wanted: &TableFacts, found: &TableSchema, needed: &[String], flavor: Flavor) -> Vec<String> {
+fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<String> {
     let table = expected_table(wanted, &found.columns, flavor);
-    let columns = &table.on_target().columns;
-    let mut mismatches = compatibility::column_differences(&flavor.stored_columns(columns), &found.columns, needed);
-    if mismatches.is_empty() && wanted.has_key && found.key.is_none() {
-        mismatches.push("no primary key".to_owned());
+    let columns = flavor.stored_columns(&table.on_target().columns);
+    let mismatches = compatibility::column_differences(&columns, &found.columns, &found.definition.required_columns());
+    if !mismatches.is_empty() {
+        return mismatches;
     }
-    mismatches
+    if wanted.has_key && found.key.is_none() {
+        return vec!["no primary key".to_owned()];
+    }
+    // The name of the key is known only from the definition.
+    let key = compatibility::key_difference(&table, &found.definition).filter(|_| wanted.definition.is_some());
+    key.into_iter().collect()
 }
 
 /// Returns the condition that matches any of these tables, given the columns that hold the schema and table name.

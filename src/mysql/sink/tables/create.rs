@@ -15,7 +15,7 @@ use crate::core::schema::translate::for_target;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::table::compatibility;
 use crate::core::table::mapping::staging_name;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
@@ -86,9 +86,10 @@ pub(crate) async fn old_rows(
     if existing == ExistingTable::Drop {
         return Ok(ExistingRowsAction::Dropped);
     }
-    let found: Option<u32> = session.first(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await?;
+    if !has_rows(session, name).await? {
+        return Ok(ExistingRowsAction::None);
+    }
     match existing {
-        _ if found.is_none() => Ok(ExistingRowsAction::None),
         ExistingTable::Merge if table.key.is_none() => Err(Error::Unsuitable {
             object: format!("table {name} on the target"),
             found: "existing rows and no key to match them with the source's rows".into(),
@@ -306,27 +307,11 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
 
 /// Returns how an existing table differs from what the job needs; empty if it can be used.
 pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
-    let name = &table.name;
     inspect::show_hidden_keys(session).await?;
-    let found = inspect::columns(session, name).await?;
-    let needed = inspect::required_columns(session, name).await?;
+    let found = inspect::definition(session, &table.name).await?.unwrap_or_default();
     let wanted = session.flavor().stored_columns(&table.columns);
-    let mut mismatches = compatibility::column_differences(&wanted, &found, &needed);
-    if let Some(key) = &table.key {
-        let sql = format!(
-            "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \
-             WHERE {} AND index_name = {} AND non_unique = 0 \
-             ORDER BY seq_in_index",
-            quote::table_condition(name),
-            quote::text(&key.index)
-        );
-        // A key on a column prefix could treat two different rows of the source as one.
-        let wanted = table.key_names();
-        let found = session.rows::<String>(sql).await?;
-        if found != wanted {
-            mismatches.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));
-        }
-    }
+    let mut mismatches = compatibility::column_differences(&wanted, &Column::all(&found), &found.required_columns());
+    mismatches.extend(compatibility::key_difference(table, &found));
     Ok(mismatches)
 }
 
