@@ -3,9 +3,10 @@
 //! `mysql::stages::source_flow` and preflight call it with a session and exact names. It refuses what cannot be copied correctly:
 //! a missing table, a view, an engine that stores no rows, or an unknown type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
-use mysql_async::prelude::FromValue;
+use itertools::Itertools;
+use mysql_async::prelude::{FromRow, FromValue};
 
 use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
@@ -142,36 +143,60 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 /// The server's estimates of row counts, in the order of `names`. `None` if it has none.
 pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
     set_if_supported(session, FRESH_ESTIMATES).await?;
-    let mut estimates = BTreeMap::new();
-    for some in names.chunks(TABLES_PER_BATCH) {
-        let sql = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS FROM information_schema.TABLES WHERE {}",
-            tables_condition(some)
-        );
-        let rows = session.rows::<(String, String, Option<u64>)>(sql).await?;
-        estimates.extend(
-            rows.into_iter()
-                .map(|(schema, table, rows)| (TableName { schema, table }, rows)),
-        );
-    }
+    let estimates = lookup::<Option<u64>>(session, names, "TABLE_ROWS", "TABLES", "TRUE").await?;
+    let estimates: BTreeMap<_, _> = estimates.into_iter().collect();
     Ok(names.iter().map(|name| estimates.get(name).copied().flatten()).collect())
 }
 
 /// Returns the default collation of each of these tables that exists, keyed by the name as given in `names`.
 pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Option<String>>, Error> {
-    let mut collations = BTreeMap::new();
+    let collations = lookup(session, names, "TABLE_COLLATION", "TABLES", "TRUE").await?;
+    Ok(collations.into_iter().collect())
+}
+
+/// The names of each table's unique indexes, including its primary key.
+pub type UniqueIndexNames = HashMap<TableName, Vec<String>>;
+
+/// Returns the unique indexes of these tables, keyed by the name as given in `names`.
+pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
+    let indexes = lookup(
+        session,
+        names,
+        "INDEX_NAME",
+        "STATISTICS",
+        "NON_UNIQUE = 0 AND SEQ_IN_INDEX = 1",
+    )
+    .await?;
+    Ok(indexes.into_iter().into_group_map())
+}
+
+/// Reads a column of an `information_schema` view for these tables. Each value comes with its table's name as given in `names`,
+/// which a case-insensitive server may spell differently.
+async fn lookup<T>(
+    session: &mut Session,
+    names: &[TableName],
+    column: &str,
+    view: &str,
+    condition: &str,
+) -> Result<Vec<(TableName, T)>, Error>
+where
+    T: Clone + Send + 'static,
+    (String, String, T, bool): FromRow,
+{
+    let mut values = Vec::new();
     for some in names.chunks(TABLES_PER_BATCH) {
         let sql = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION, @@lower_case_table_names <> 0 FROM information_schema.TABLES WHERE {}",
+            "SELECT TABLE_SCHEMA, TABLE_NAME, {column}, @@lower_case_table_names <> 0 FROM information_schema.{view} \
+             WHERE {} AND {condition}",
             tables_condition(some)
         );
-        for (schema, table, collation, are_folded) in session.rows::<(String, String, Option<String>, bool)>(sql).await? {
+        for (schema, table, value, are_folded) in session.rows::<(String, String, T, bool)>(sql).await? {
             let found = TableName { schema, table };
             let is_found = |name: &&TableName| **name == found || are_folded && name.folded() == found.folded();
-            collations.extend(some.iter().filter(is_found).map(|name| (name.clone(), collation.clone())));
+            values.extend(some.iter().filter(is_found).map(|name| (name.clone(), value.clone())));
         }
     }
-    Ok(collations)
+    Ok(values)
 }
 
 /// Lets the session see generated invisible primary keys.
@@ -363,35 +388,4 @@ pub(crate) fn modern_name(name: &str) -> String {
 /// A field of a row of information_schema, whose types are fixed.
 fn take<T: FromValue + Default>(row: &mut mysql_async::Row, at: usize) -> T {
     row.take_opt(at).and_then(Result::ok).unwrap_or_default()
-}
-
-#[derive(Debug, Default)]
-pub struct UniqueIndexNames {
-    by_table: BTreeMap<TableName, Vec<String>>,
-    is_folding: bool,
-}
-
-impl UniqueIndexNames {
-    /// Returns the names of a table's unique indexes. If the server ignores the case of table names, so does this lookup.
-    pub fn get(&self, name: &TableName) -> impl Iterator<Item = &String> {
-        let is_it = |(found, _): &(&TableName, &Vec<String>)| self.is_folding && found.folded() == name.folded();
-        let spelled_otherwise = || self.by_table.iter().find(is_it).map(|(_, names)| names);
-        self.by_table.get(name).or_else(spelled_otherwise).into_iter().flatten()
-    }
-}
-
-/// Returns the names of the unique indexes of these tables, including the primary keys.
-pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
-    let mut by_table: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
-    for some in names.chunks(TABLES_PER_BATCH) {
-        let sql = format!(
-            "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0 AND {}",
-            tables_condition(some)
-        );
-        for (schema, table, index) in session.rows::<(String, String, String)>(sql).await? {
-            by_table.entry(TableName { schema, table }).or_default().push(index);
-        }
-    }
-    let is_folding = folds_names(session).await?;
-    Ok(UniqueIndexNames { by_table, is_folding })
 }

@@ -215,7 +215,7 @@ impl TargetTables {
         let mut table = table.on_target().into_owned();
         self.protected.check_writable(&table.name).map_err(Error::unsuitable)?;
         let used = table.key.as_ref().map(|key| &key.index);
-        table.has_secondary_unique |= unique.get(&table.name).any(|index| Some(index) != used);
+        table.has_secondary_unique |= unique.get(&table.name).into_iter().flatten().any(|index| Some(index) != used);
         let at = id.0 as usize;
         if self.tables.len() <= at {
             self.tables.resize(at + 1, None);
