@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
+
 use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
 use crate::core::check::report::{CheckRequest, SourceFacts, TableFacts};
@@ -23,6 +25,7 @@ use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::{has_rows, require_innodb};
+use crate::mysql::sink::tables::triggers::triggers;
 use crate::mysql::suggested_sql::rename_to_backup;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
@@ -59,7 +62,7 @@ pub(super) async fn check(
             findings.push(Check::new(ErrorCode::TargetTable, &object).ok("does not exist, will be created"));
             continue;
         }
-        present.push(name);
+        present.push(name.clone());
         let is_begun = begun.contains(&format!("{} {name}", table.source).to_lowercase());
         let may_have_rows = is_begun || is_shared(&own, begun, &writers, table);
         // A table that is added to a running job is copied, whatever the job's start position.
@@ -214,38 +217,16 @@ fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<
     key.into_iter().collect()
 }
 
-/// Returns the condition that matches any of these tables, given the columns that hold the schema and table name.
-fn any_of(names: &[&TableName], schema: &str, table: &str) -> String {
-    let one = |name: &&TableName| {
-        format!(
-            "{schema} = {} AND {table} = {}",
-            quote::text(&name.schema),
-            quote::text(&name.table)
-        )
-    };
-    names.iter().map(one).collect::<Vec<_>>().join(" OR ")
-}
-
 /// Checks for triggers on the target. Changes made by the source's triggers are replicated as rows, so a trigger on the target
 /// would repeat those changes.
-async fn check_triggers(session: &mut Session, present: &[&TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
+async fn check_triggers(session: &mut Session, present: &[TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
     let check = Check::new(ErrorCode::TargetTriggers, "triggers on the target");
-    let mut found = Vec::new();
-    for some in present.chunks(TABLES_PER_BATCH) {
-        let sql = format!(
-            "SELECT EVENT_OBJECT_SCHEMA, TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {}",
-            any_of(some, "EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE")
-        );
-        found.extend(session.rows::<(String, String)>(sql).await?);
-    }
+    let found = triggers(session, present).await?;
     if found.is_empty() {
         return Ok(vec![check.ok("none on the job's tables")]);
     }
-    let names: Vec<String> = found.iter().map(|(schema, name)| format!("{schema}.{name}")).collect();
-    let drops: Vec<String> = found
-        .iter()
-        .map(|(schema, name)| format!("DROP TRIGGER {}", quote::qualified(schema, name)))
-        .collect();
+    let names: Vec<String> = found.iter().map(|one| format!("{}.{}", one.table.schema, one.name)).collect();
+    let drops: Vec<String> = found.iter().map(|one| format!("DROP TRIGGER {}", one.quoted())).collect();
     let (severity, expected) = if are_dropped {
         (
             Severity::Warn,
@@ -277,13 +258,20 @@ fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Find
 
 /// Checks for tables outside the job that have foreign keys to the job's tables. The job neither checks these foreign keys nor
 /// performs their cascades.
-async fn check_children(session: &mut Session, present: &[&TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
+async fn check_children(session: &mut Session, present: &[TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
     let check = Check::new(ErrorCode::ExternalForeignKeys, "foreign keys on the target");
     let mut found = Vec::new();
     for some in present.chunks(TABLES_PER_BATCH) {
+        let parent = |name: &TableName| {
+            let schema = quote::text(&name.schema);
+            format!(
+                "UNIQUE_CONSTRAINT_SCHEMA = {schema} AND REFERENCED_TABLE_NAME = {}",
+                quote::text(&name.table)
+            )
+        };
         let sql = format!(
             "SELECT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE {}",
-            any_of(some, "UNIQUE_CONSTRAINT_SCHEMA", "REFERENCED_TABLE_NAME")
+            some.iter().map(parent).join(" OR ")
         );
         let children = session.rows::<(String, String)>(sql).await?;
         let is_outside =

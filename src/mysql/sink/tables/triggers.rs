@@ -21,13 +21,13 @@ const DROPPED_DEFINITION: &str = "(id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PR
 /// Error code for a missing trigger, which somebody else may have dropped.
 const NO_SUCH_TRIGGER: u16 = 1360;
 
-struct Trigger {
-    table: TableName,
-    name: String,
+pub(crate) struct Trigger {
+    pub table: TableName,
+    pub name: String,
 }
 
 impl Trigger {
-    fn quoted(&self) -> String {
+    pub(crate) fn quoted(&self) -> String {
         quote::qualified(&self.table.schema, &self.name)
     }
 }
@@ -114,7 +114,8 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
     Ok(())
 }
 
-async fn triggers(session: &mut Session, tables: &[TableName]) -> Result<Vec<Trigger>, Error> {
+/// Returns the triggers of these tables that the account can see.
+pub(crate) async fn triggers(session: &mut Session, tables: &[TableName]) -> Result<Vec<Trigger>, Error> {
     let mut schemas: Vec<String> = tables.iter().map(|table| quote::text(&table.schema)).collect();
     schemas.sort();
     schemas.dedup();
