@@ -10,9 +10,12 @@ use crate::core::copy::copy_state::{BoundaryOrder, KeyComparison};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::data_type::DataType;
 use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::key_range::literals;
 use crate::mysql::source::session;
@@ -76,12 +79,10 @@ pub(crate) struct KeyOracle {
     spec: DatabaseSpec,
     session: Option<Session>,
     answers: KeyOrderCache,
-    /// The data type and collation of each column on the source, by table. They are read separately, because a definition
-    /// computed by a MySQL target does not preserve them.
-    source_types: HashMap<TableName, SourceTypes>,
+    /// Each table's definition on the source. It is read separately, because a definition computed by a MySQL target does not
+    /// preserve the source's data types and collations.
+    source_definitions: HashMap<TableName, TableDefinition>,
 }
-
-type SourceTypes = HashMap<String, (String, Option<String>)>;
 
 impl KeyOracle {
     pub(crate) fn new(spec: DatabaseSpec) -> Self {
@@ -89,7 +90,7 @@ impl KeyOracle {
             spec,
             session: None,
             answers: KeyOrderCache::default(),
-            source_types: HashMap::new(),
+            source_definitions: HashMap::new(),
         }
     }
 
@@ -135,14 +136,14 @@ impl KeyOracle {
 
     async fn compare_batch(&mut self, batch: &[(&TableSchema, &KeyComparison)]) -> Result<(), Error> {
         for (table, _) in batch {
-            if self.answers.has_uuid_type && !self.source_types.contains_key(&table.name) {
-                let types = source_types(self.session().await?, &table.name).await?;
-                self.source_types.insert(table.name.clone(), types);
+            if self.answers.has_uuid_type && !self.source_definitions.contains_key(&table.name) {
+                let found = inspect::definition(self.session().await?, &table.name).await?;
+                self.source_definitions.insert(table.name.clone(), found.unwrap_or_default());
             }
         }
         let comparisons = batch
             .iter()
-            .map(|(table, question)| comparison(table, question, self.source_types.get(&table.name)))
+            .map(|(table, question)| comparison(table, question, self.source_definitions.get(&table.name)))
             .collect::<Result<Vec<_>, _>>()?;
         let sql = format!("SELECT {}", comparisons.join(", "));
         let session = self.session().await?;
@@ -168,38 +169,21 @@ impl KeyOracle {
     }
 }
 
-async fn source_types(session: &mut Session, table: &TableName) -> Result<SourceTypes, Error> {
-    let sql = format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, COLLATION_NAME FROM information_schema.COLUMNS WHERE {}",
-        quote::table_condition(table)
-    );
-    let rows = session.rows::<(String, String, Option<String>)>(sql).await?;
-    Ok(rows
-        .into_iter()
-        .map(|(name, data_type, collation)| (name, (data_type, collation)))
-        .collect())
-}
-
 /// Returns the SQL `(k1, k2) <= (b1, b2)`, which compares a key with a chunk boundary. Each constant has the type and collation
 /// of its column.
-fn comparison(table: &TableSchema, question: &KeyComparison, types: Option<&SourceTypes>) -> Result<String, Error> {
+fn comparison(table: &TableSchema, question: &KeyComparison, on_source: Option<&TableDefinition>) -> Result<String, Error> {
     let key = table.key.as_ref().expect("only keyed tables have borders");
     let typed = |(literal, at): (String, &usize)| {
         let column = &table.columns[*at];
-        let on_source = types.and_then(|types| types.get(&column.name));
-        let is_same_charset = |name: &&String| {
-            column
-                .charset
-                .as_ref()
-                .is_some_and(|charset| name.starts_with(&format!("{charset}_")))
-        };
+        let on_source = on_source.and_then(|table| table.column(&column.name));
         let collation = on_source
-            .and_then(|(_, collation)| collation.as_ref())
-            .filter(is_same_charset)
-            .or(column.collation.as_ref());
+            .and_then(|found| found.collation.as_ref())
+            .filter(|collation| column.charset.as_deref() == Some(collation.charset()))
+            .map(ToString::to_string)
+            .or_else(|| column.collation.clone());
         match collation.filter(|_| literal.starts_with('_')) {
-            Some(collation) => format!("{literal} COLLATE {}", quote::identifier(collation)),
-            None if on_source.is_some_and(|(data_type, _)| data_type == "uuid") => format!("CAST({literal} AS UUID)"),
+            Some(collation) => format!("{literal} COLLATE {}", quote::identifier(&collation)),
+            None if on_source.is_some_and(|found| found.data_type == DataType::Uuid) => format!("CAST({literal} AS UUID)"),
             None => literal,
         }
     };
