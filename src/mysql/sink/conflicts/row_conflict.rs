@@ -599,24 +599,15 @@ impl RowWriter<'_> {
             quote::table_condition(&schema.name)
         );
         let parts: Vec<(String, Option<String>, Option<u64>)> = self.control.rows(sql).await?;
-        let mut keys: Vec<(String, Option<Vec<String>>)> = Vec::new();
-        for (index, column, prefix) in parts {
-            let condition = match column {
-                Some(column) => self.equals(after, &column, prefix)?,
-                None => None,
-            };
-            match keys.last_mut().filter(|(known, _)| *known == index) {
-                Some((_, conditions)) => {
-                    *conditions = conditions.take().zip(condition).map(|(mut all, one)| {
-                        all.push(one);
-                        all
-                    });
-                }
-                None => keys.push((index, condition.map(|one| vec![one]))),
-            }
+        let mut keys = Vec::new();
+        for key in parts.chunk_by(|one, other| one.0 == other.0) {
+            let conditions = key.iter().map(|(_, column, prefix)| match column {
+                Some(column) => self.equals(after, column, *prefix),
+                None => Ok(None),
+            });
+            let conditions: Option<Vec<String>> = conditions.collect::<Result<_, Error>>()?;
+            keys.extend(conditions.map(|conditions| format!("({})", conditions.join(" AND "))));
         }
-        let keys = keys.into_iter().filter_map(|(_, conditions)| conditions);
-        let keys: Vec<String> = keys.map(|conditions| format!("({})", conditions.join(" AND "))).collect();
         Ok((!keys.is_empty()).then(|| format!("({})", keys.join(" OR "))))
     }
 
