@@ -141,6 +141,11 @@ impl TableSchema {
         table
     }
 
+    /// Whether the source omitted the cascades of one of the table's foreign keys from its binlog when the table was read.
+    pub fn has_unlogged_cascades(&self) -> bool {
+        self.cascades.iter().any(|cascade| cascade.is_unlogged)
+    }
+
     pub fn definition_mut(&mut self) -> &mut TableDefinition {
         Arc::make_mut(&mut self.definition)
     }

@@ -115,7 +115,8 @@ pub(super) async fn check(
             Err(faults) => findings.extend(faults.into_iter().map(Finding::from_fault)),
         }
     }
-    for error in cascades::unsupported(session, &schemas, |name| wanted.choice(name).is_some()).await? {
+    let unlogged = schemas.iter().filter(|table| table.has_unlogged_cascades());
+    for error in cascades::unsupported(unlogged, &schemas, |name| wanted.choice(name).is_some()) {
         let object = format!("table {} of the source", error.fault().object);
         findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
     }

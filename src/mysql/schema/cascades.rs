@@ -1,8 +1,8 @@
 //! Determines whether the server logs the changes that foreign keys cascade. If it does not, the job receives
 //! only the change to the parent row, and this module decides whether the tables can still be replicated.
 //!
-//! `tables` applies the rules when a job
-//! starts, and `mysql::stages::source_start` when it resumes. This module changes nothing.
+//! The rules are applied by preflight, by `mysql::source::tables` when a job starts or resumes, and by
+//! `mysql::stages::source_flow` after a schema change. This module changes nothing.
 
 use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::TableMap;
@@ -10,48 +10,22 @@ use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
-/// Returns an `Unsuitable` for each foreign key whose unlogged cascades the target cannot repeat. The target can repeat a cascade
-/// only if both the child table and the parent table are replicated unchanged. `is_chosen` reports whether the job selects a
-/// table.
-pub(crate) async fn unsupported(
-    session: &mut Session,
-    tables: &[TableSchema],
-    is_chosen: impl Fn(&TableName) -> bool,
-) -> Result<Vec<Error>, Error> {
-    if tables.iter().all(|table| table.cascades.is_empty()) || !has_unlogged_cascades(session).await? {
-        return Ok(Vec::new());
-    }
-    Ok(unsupported_among(tables.iter(), tables, is_chosen))
-}
-
-/// Like `unfit`, but only for `children`, and without checking whether the source logs its cascades.
-pub(crate) fn unsupported_among<'a>(
-    children: impl Iterator<Item = &'a TableSchema>,
+/// Returns an `Unsuitable` for each foreign key of `children` whose cascades the target cannot repeat, which matters only if the
+/// source does not log them. The target can repeat a cascade only if both the child table and the parent table are replicated
+/// unchanged. `is_chosen` reports whether the job selects a table.
+pub(crate) fn unsupported<'a>(
+    children: impl IntoIterator<Item = &'a TableSchema>,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Vec<Error> {
-    let each = children.flat_map(|table| table.cascades.iter().map(move |cascade| (table, cascade)));
-    let refusal = |(table, cascade)| {
-        Some(refused(
-            table,
-            cascade,
-            &unsupported_reason(table, cascade, tables, &is_chosen)?,
-        ))
-    };
-    each.filter_map(refusal).collect()
-}
-
-/// Fails if the target cannot repeat the unlogged cascades of some foreign key.
-///
-/// # Errors
-/// Returns the first result of `unfit` as an error, or the error of `unfit` itself.
-pub(crate) async fn check(
-    session: &mut Session,
-    tables: &[TableSchema],
-    is_chosen: impl Fn(&TableName) -> bool,
-) -> Result<(), Error> {
-    let unfit = unsupported(session, tables, is_chosen).await?;
-    unfit.into_iter().next().map_or(Ok(()), Err)
+    let mut errors = Vec::new();
+    for child in children {
+        for cascade in &child.cascades {
+            let reason = unsupported_reason(child, cascade, tables, &is_chosen);
+            errors.extend(reason.map(|reason| refused(child, cascade, &reason)));
+        }
+    }
+    errors
 }
 
 /// Why the target cannot repeat the cascade; `None` if it can.

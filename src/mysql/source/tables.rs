@@ -194,7 +194,10 @@ pub(crate) async fn definitions_of(
 /// `Unsuitable` names the first foreign key whose cascades cannot be repeated.
 pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
     let is_chosen = |name: &TableName| choose_one(&spec.tables, &spec.selection, name).is_some();
-    cascades::check(session, tables, is_chosen).await
+    match cascades::unsupported(tables, tables, is_chosen).into_iter().next() {
+        Some(error) if cascades::has_unlogged_cascades(session).await? => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Like `mapped`, for a job that is starting.

@@ -335,13 +335,9 @@ impl SourceStages<'_> {
     /// Repeats the stream's startup checks for the tables that a schema change renamed or altered.
     async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), FlowError> {
         let wanted = self.spec.scope().selector();
-        let unlogged = changed
-            .iter()
-            .filter(|table| table.cascades.iter().any(|cascade| cascade.is_unlogged));
-        if let Some(error) = cascades::unsupported_among(unlogged, &start.tables, |name| wanted.choice(name).is_some())
-            .into_iter()
-            .next()
-        {
+        let unlogged = changed.iter().filter(|table| table.has_unlogged_cascades());
+        let errors = cascades::unsupported(unlogged, &start.tables, |name| wanted.choice(name).is_some());
+        if let Some(error) = errors.into_iter().next() {
             return Err(error.into());
         }
         changed.retain(|table| {

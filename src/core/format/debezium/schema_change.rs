@@ -1,6 +1,6 @@
 //! Debezium's schema change topic, which publishes each DDL statement together with the resulting table definition.
 //!
-//! Definitions come from `SHOW CREATE TABLE`, never from the text of the statement.
+//! Definitions come from the typed table definition that results from the statement (`core::schema`).
 
 use std::collections::BTreeMap;
 

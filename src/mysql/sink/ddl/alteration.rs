@@ -276,7 +276,7 @@ async fn row_count_doubt(
                                     omitted any rows");
         return Ok(None);
     }
-    let is_comparable = has_all_rows && table.cascades.iter().all(|cascade| !cascade.is_unlogged);
+    let is_comparable = has_all_rows && !table.has_unlogged_cascades();
     let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
         return Ok(Some("the rows of the new table cannot be counted".into()));
     };

@@ -159,7 +159,7 @@ pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<()
 /// Checks that the target has the foreign keys whose cascades the source does not log. The target's storage engine needs these
 /// keys to repeat the cascades.
 async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
-    if table.cascades.iter().all(|cascade| !cascade.is_unlogged) {
+    if !table.has_unlogged_cascades() {
         return Ok(());
     }
     let name = &table.name;
