@@ -51,6 +51,11 @@ impl ChangeIntent {
         renamed.map_or(old, |(_, new)| new)
     }
 
+    /// Whether the column that was called `old` supplies the values of the column that is now called `new`.
+    pub fn supplies(&self, old: &str, new: &str) -> bool {
+        !has_name(&self.dropped_columns, old) && is_same_name(self.new_column_name(old), new)
+    }
+
     /// Whether the statement removes rows without logging row events.
     pub fn removes_rows(&self) -> bool {
         !self.dropped_partitions.is_empty() || !self.truncated_partitions.is_empty()
@@ -67,12 +72,7 @@ pub struct TableChange<'a> {
 impl<'a> TableChange<'a> {
     /// Returns the old column that supplies the values of the column that is now called `name`; `None` if the column is new.
     pub fn origin(&self, name: &str) -> Option<&'a ColumnDefinition> {
-        let mut kept = self
-            .before
-            .columns
-            .iter()
-            .filter(|old| !has_name(&self.intent.dropped_columns, &old.name));
-        kept.find(|old| is_same_name(self.intent.new_column_name(&old.name), name))
+        self.before.columns.iter().find(|old| self.intent.supplies(&old.name, name))
     }
 
     /// Whether the change shows in a comparison of definitions. A change of names, comments or options does not.

@@ -6,7 +6,7 @@ use crate::core::schema::change::ChangeIntent;
 use crate::core::sql::name::{has_name, is_same_name};
 use crate::core::table::mapping::{MappedColumn, staging_name};
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::ddl::context::DdlContext;
 
@@ -30,7 +30,7 @@ pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema
     }
     let mut left = left_out(before, intent);
     for column in &after.columns {
-        match source_before(&column.name, before, intent) {
+        match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
             None => left.push(column.name.clone()),
             Some(old) if !is_same_name(&old.name, &column.name) => {
                 return Err(impossible(format!("column `{}` is renamed", old.name)));
@@ -54,15 +54,6 @@ pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<Strin
     let old = before.map.iter().flat_map(|map| map.left_out.iter());
     let kept = old.filter(|name| !has_name(&intent.dropped_columns, name));
     kept.map(|name| intent.new_column_name(name).to_owned()).collect()
-}
-
-/// Returns the old column that supplies this column's values.
-fn source_before<'a>(name: &str, before: &'a TableSchema, intent: &ChangeIntent) -> Option<&'a Column> {
-    let mut kept = before
-        .columns
-        .iter()
-        .filter(|old| !has_name(&intent.dropped_columns, &old.name));
-    kept.find(|old| is_same_name(intent.new_column_name(&old.name), name))
 }
 
 /// Returns the renames to run atomically on the target, including those of staging tables. `departures` gives the new target name
@@ -122,7 +113,7 @@ pub(super) fn target_intent(at: &DdlContext, before: &TableSchema, after: &Table
     };
     let mut unclaimed = replicated_columns(before);
     for (source, name) in replicated_columns(after) {
-        let Some(old) = source_before(&source, before, &at.ddl.intent) else {
+        let Some(old) = before.columns.iter().find(|old| at.ddl.intent.supplies(&old.name, &source)) else {
             continue;
         };
         let place = unclaimed.iter().position(|(known, _)| *known == old.name).ok_or_else(|| {
