@@ -7,6 +7,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::filter::expr::Exact;
 use crate::core::filter::parse::ParseError;
+use crate::core::schema::cursor::unescaped;
 
 /// Maximum number of digits in an exact number. This fits in 128 bits with headroom for arithmetic.
 const DIGITS_MAX: usize = 36;
@@ -158,35 +159,18 @@ impl Reader {
     fn text(&mut self, quote: char) -> Result<String, ParseError> {
         let begin = self.at;
         self.at += 1;
-        let mut text = String::new();
+        let has_escapes = quote != '`';
         loop {
             let Some(next) = self.peek() else {
                 return Err(self.error(begin, "an unterminated quote".into(), &format!("a closing {quote}")));
             };
             self.at += 1;
-            match next {
-                _ if next == quote && self.peek() == Some(quote) => {
-                    text.push(quote);
-                    self.at += 1;
-                }
-                _ if next == quote => return Ok(text),
-                '\\' if quote != '`' => {
-                    let escaped = self.peek();
-                    self.at += 1;
-                    match escaped {
-                        Some('0') => text.push('\0'),
-                        Some('b') => text.push('\u{8}'),
-                        Some('n') => text.push('\n'),
-                        Some('r') => text.push('\r'),
-                        Some('t') => text.push('\t'),
-                        Some('Z') => text.push('\u{1a}'),
-                        // Keep the backslash, because `LIKE` needs it to match `%` and `_` literally.
-                        Some(wild @ ('%' | '_')) => text.extend(['\\', wild]),
-                        Some(other) => text.push(other),
-                        None => {}
-                    }
-                }
-                _ => text.push(next),
+            if next == quote && self.peek() != Some(quote) {
+                let literal: String = self.characters[begin..self.at].iter().collect();
+                return Ok(unescaped(&literal, has_escapes));
+            }
+            if next == quote || next == '\\' && has_escapes {
+                self.at += 1;
             }
         }
     }
