@@ -7,6 +7,7 @@ use crate::core::filter::evaluate::{FilterRow, Truth, Val, arithmetic, compare, 
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::value_type::ValueType;
+use crate::core::row::value::DateTimeValue;
 
 /// Evaluates a function call. Returns `Val::Unknown` if the server must evaluate it.
 pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {
@@ -97,17 +98,17 @@ fn numeric_function(name: &str, values: &[Val<'_>], is_integer: bool) -> Val<'st
 }
 
 /// Evaluates the functions that extract a date or time component, which are well defined even for dates with zero parts.
-fn date_function(name: &str, moment: &crate::core::filter::temporal::DateTimeParts) -> Val<'static> {
-    let (year, month, day, hours, minutes, seconds, _) = *moment;
+fn date_function(name: &str, moment: &DateTimeValue) -> Val<'static> {
+    let DateTimeValue { year, month, day, .. } = *moment;
     integer(match name {
-        "DATE" => return Val::Date((year, month, day, 0, 0, 0, 0)),
+        "DATE" => return Val::Date(DateTimeValue::date(year, month, day)),
         "YEAR" => year.into(),
         "QUARTER" => i128::from(month.div_ceil(3)),
         "MONTH" => month.into(),
         "DAYOFMONTH" => day.into(),
-        "HOUR" => hours.into(),
-        "MINUTE" => minutes.into(),
-        "SECOND" => seconds.into(),
+        "HOUR" => moment.hours.into(),
+        "MINUTE" => moment.minutes.into(),
+        "SECOND" => moment.seconds.into(),
         _ => return Val::Unknown,
     })
 }

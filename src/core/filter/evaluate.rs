@@ -8,9 +8,10 @@ use std::cmp::Ordering;
 
 use crate::core::filter::call::call;
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::temporal::{DateTimeParts, parse_date_time, parse_time};
+use crate::core::filter::temporal::{parse_date_time, parse_time};
 use crate::core::filter::text_order::{Collation, TextOrder};
 use crate::core::filter::value_type::ValueType;
+use crate::core::row::value::DateTimeValue;
 
 /// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_IN_DOUBLE: u128 = 1 << 53;
@@ -36,7 +37,7 @@ pub(crate) enum Val<'a> {
     Text(Cow<'a, [u8]>, Collation, bool),
     Literal(&'a str),
     Bytes(Cow<'a, [u8]>),
-    Date(DateTimeParts),
+    Date(DateTimeValue),
     /// A time, in microseconds.
     Time(i64),
     Year(u16),

@@ -7,12 +7,12 @@ use std::borrow::Cow;
 
 use crate::core::filter::evaluate::Val;
 use crate::core::filter::expr::{Exact, Expr, text_sql};
-use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
+use crate::core::filter::temporal::time_micros;
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::type_check::Class;
 use crate::core::filter::value_type::ValueType;
 use crate::core::json::json_path::JsonPath;
-use crate::core::row::value::Value;
+use crate::core::row::value::{DateTimeValue, Value};
 use crate::core::schema::data_type::Sign;
 use crate::core::sql::name::quoted;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
@@ -268,8 +268,8 @@ impl Input {
             (_, Ok(Value::Decimal(text))) => decimal(&text),
             (_, Ok(Value::Float(value))) => Val::Double(f64::from(value)),
             (_, Ok(Value::Double(value))) => Val::Double(value),
-            (_, Ok(Value::Date(value) | Value::DateTime(value))) => Val::Date(date_time_parts(&value)),
-            (_, Ok(Value::Timestamp { seconds, micros })) => Val::Date(timestamp(seconds, micros)),
+            (_, Ok(Value::Date(value) | Value::DateTime(value))) => Val::Date(value),
+            (_, Ok(Value::Timestamp { seconds, micros })) => Val::Date(DateTimeValue::from_timestamp(seconds, micros)),
             (_, Ok(Value::Time(value))) => Val::Time(time_micros(&value)),
             (_, Ok(Value::Year(year))) => Val::Year(year),
             (_, Ok(Value::Text(text))) => Val::Text(Cow::Borrowed(text), self.collation, self.is_utf8),

@@ -1,65 +1,50 @@
 //! Dates in row filters: which strings are dates, and how they are ordered.
 //!
 //! Used by `core::filter::type_check` and `core::filter::evaluate`. Only the full forms count as dates, because each of MySQL's
-//! shorter forms has its own meaning.
+//! shorter forms has its own meaning. Column defaults are printed in the same forms, and are read with the same parsers.
+
+use std::str::FromStr;
+
+use itertools::Itertools;
+use time::{Date, Month};
 
 use crate::core::row::value::{DateTimeValue, TimeValue};
 
-/// Year, month, day, hour, minute, second and microsecond, in comparison order. A `DATE` has the time 00:00:00.
-pub(crate) type DateTimeParts = (u16, u8, u8, u8, u8, u8, u32);
-
-/// Parses `2026-01-31` or `2026-01-31 23:59:59`, with up to six fractional digits; `None` for any other format.
-pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeParts> {
-    let (date, time) = text.split_once(' ').map_or((text, None), |(date, time)| (date, Some(time)));
-    let [year, month, day] = parts(date, '-', [4, 2, 2])?;
-    let mut hours = 0;
-    let mut minutes = 0;
-    let mut seconds = 0;
-    let mut micros = 0;
-    if let Some(time) = time {
-        let (clock, fraction) = time
-            .split_once('.')
-            .map_or((time, None), |(clock, fraction)| (clock, Some(fraction)));
-        [hours, minutes, seconds] = parts(clock, ':', [2, 2, 2])?;
-        if let Some(fraction) = fraction {
-            micros = fraction_of(fraction)?;
-        }
-    }
-    let longest = match month {
-        1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-        4 | 6 | 9 | 11 => 30,
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        _ => return None,
-    };
-    let is_valid = (1..=longest).contains(&day) && year > 0 && hours < 24 && minutes < 60 && seconds < 60;
-    let small = |part: u16| u8::try_from(part).ok();
-    is_valid.then_some(())?;
-    Some((
+/// Parses `2026-01-31` or `2026-01-31 23:59:59`, with up to six fractional digits; `None` for any other format. The date need
+/// not exist in the calendar.
+pub(crate) fn date_time_fields(text: &str) -> Option<DateTimeValue> {
+    let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
+    let (year, month, day) = parts(date, '-', 4)?;
+    let time = clock(time, 2)?;
+    Some(DateTimeValue {
         year,
-        small(month)?,
-        small(day)?,
-        small(hours)?,
-        small(minutes)?,
-        small(seconds)?,
-        micros,
-    ))
+        month,
+        day,
+        hours: time.hours.try_into().ok()?,
+        minutes: time.minutes,
+        seconds: time.seconds,
+        micros: time.micros,
+    })
 }
 
-/// Parses a time such as `23:59:59` or `-838:59:59`, with up to six fractional digits, into microseconds; `None` for any other
-/// format.
+/// Parses a time such as `23:59:59` or `-838:59:59`, with up to six fractional digits; `None` for any other format.
+pub(crate) fn time_fields(text: &str) -> Option<TimeValue> {
+    let (is_negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
+    let time = clock(text, 2).or_else(|| clock(text, 3))?;
+    Some(TimeValue { is_negative, ..time })
+}
+
+/// Like `date_time_fields`, but accepts only dates and times that exist.
+pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeValue> {
+    let value = date_time_fields(text)?;
+    let date = Date::from_calendar_date(value.year.into(), Month::try_from(value.month).ok()?, value.day);
+    (date.is_ok() && value.year > 0 && value.hours < 24).then_some(value)
+}
+
+/// Like `time_fields`, but accepts only the range of a `TIME`, and returns microseconds.
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
-    let (is_negative, clock) = text.strip_prefix('-').map_or((false, text), |clock| (true, clock));
-    let (clock, micros) = match clock.split_once('.') {
-        Some((clock, fraction)) => (clock, fraction_of(fraction)?),
-        None => (clock, 0),
-    };
-    let hour_digits = clock.find(':').filter(|digits| (2..=3).contains(digits))?;
-    let [hours, minutes, seconds] = parts(clock, ':', [hour_digits, 2, 2])?;
-    let is_valid = hours < 838 || (hours == 838 && micros == 0);
-    let whole = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
-    let size = whole * 1_000_000 + i64::from(micros);
-    (is_valid && minutes < 60 && seconds < 60).then_some(if is_negative { -size } else { size })
+    let time = time_fields(text)?;
+    (time.hours < 838 || time.hours == 838 && time.micros == 0).then(|| time_micros(&time))
 }
 
 pub(crate) fn time_micros(value: &TimeValue) -> i64 {
@@ -68,49 +53,43 @@ pub(crate) fn time_micros(value: &TimeValue) -> i64 {
     if value.is_negative { -size } else { size }
 }
 
-fn fraction_of(digits: &str) -> Option<u32> {
-    let is_valid = (1..=6).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit());
-    format!("{digits:0<6}").parse().ok().filter(|_| is_valid)
+fn clock(text: &str, hour_digits: usize) -> Option<TimeValue> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let (hours, minutes, seconds) = parts(whole, ':', hour_digits)?;
+    let micros = number(&format!("{fraction:0<6}"), 6).filter(|_| !fraction.is_empty())?;
+    (minutes < 60 && seconds < 60).then_some(TimeValue {
+        is_negative: false,
+        hours,
+        minutes,
+        seconds,
+        micros,
+    })
 }
 
-fn parts(text: &str, separator: char, digits: [usize; 3]) -> Option<[u16; 3]> {
-    let mut found = text.split(separator);
-    let mut next = |digits: usize| {
-        let part = found
-            .next()
-            .filter(|part| part.len() == digits && part.bytes().all(|byte| byte.is_ascii_digit()))?;
-        part.parse::<u16>().ok()
-    };
-    let all = [next(digits[0])?, next(digits[1])?, next(digits[2])?];
-    found.next().is_none().then_some(all)
+/// Parses three numbers, of which the last two have two digits.
+fn parts(text: &str, separator: char, first_digits: usize) -> Option<(u16, u8, u8)> {
+    let (first, second, third) = text.split(separator).collect_tuple()?;
+    Some((number(first, first_digits)?, number(second, 2)?, number(third, 2)?))
 }
 
-pub(crate) fn date_time_parts(value: &DateTimeValue) -> DateTimeParts {
-    (
-        value.year,
-        value.month,
-        value.day,
-        value.hours,
-        value.minutes,
-        value.seconds,
-        value.micros,
-    )
-}
-
-/// Converts a `TIMESTAMP` to its components in UTC. A `seconds` of 0 is the zero date.
-pub(crate) fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
-    date_time_parts(&DateTimeValue::from_timestamp(seconds, micros))
+fn number<T: FromStr>(text: &str, digits: usize) -> Option<T> {
+    let is_valid = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|_| is_valid)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn fields(at: DateTimeValue) -> (u16, u8, u8, u8, u8, u8, u32) {
+        (at.year, at.month, at.day, at.hours, at.minutes, at.seconds, at.micros)
+    }
+
     #[test]
     fn parses_only_complete_dates() {
-        assert_eq!(parse_date_time("2024-02-29"), Some((2024, 2, 29, 0, 0, 0, 0)));
+        assert_eq!(parse_date_time("2024-02-29").map(fields), Some((2024, 2, 29, 0, 0, 0, 0)));
         assert_eq!(
-            parse_date_time("1970-01-01 23:59:59.5"),
+            parse_date_time("1970-01-01 23:59:59.5").map(fields),
             Some((1970, 1, 1, 23, 59, 59, 500_000))
         );
         for text in [
@@ -151,6 +130,7 @@ mod tests {
 
     #[test]
     fn timestamps_are_utc() {
+        let timestamp = |seconds, micros| fields(DateTimeValue::from_timestamp(seconds, micros));
         assert_eq!(timestamp(0, 0), (0, 0, 0, 0, 0, 0, 0));
         assert_eq!(timestamp(1, 5), (1970, 1, 1, 0, 0, 1, 5));
         assert_eq!(timestamp(951_782_400, 0), (2000, 2, 29, 0, 0, 0, 0));

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 
-use crate::core::filter::temporal::{date_time_parts, time_micros, timestamp};
+use crate::core::filter::temporal::time_micros;
 use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::core::format::error::FormatError;
 use crate::core::format::geometry::Geometry;
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::temporal::{TemporalKind, TemporalValue};
-use crate::core::row::value::{Value, ValueError};
+use crate::core::row::value::{DateTimeValue, Value, ValueError};
 use crate::core::sql::charset::{Charset, DEVIATIONS};
 use crate::core::table::schema::{Column, ColumnKind, TableName};
 
@@ -123,11 +123,12 @@ impl RecordColumn {
             (Value::Float(number), _) => Datum::Float(number),
             (Value::Double(number), _) => Datum::Double(number),
             (Value::Year(year), _) => Datum::Year(year),
-            (Value::Date(date), _) => temporal(TemporalValue::new(TemporalKind::Date, date_time_parts(&date))),
+            (Value::Date(date), _) => temporal(TemporalValue::new(TemporalKind::Date, date)),
             (Value::Time(time), _) => temporal(TemporalValue::time(time_micros(&time))),
-            (Value::DateTime(value), _) => temporal(TemporalValue::new(TemporalKind::DateTime, date_time_parts(&value))),
+            (Value::DateTime(value), _) => temporal(TemporalValue::new(TemporalKind::DateTime, value)),
             (Value::Timestamp { seconds, micros }, _) => {
-                temporal(TemporalValue::new(TemporalKind::Timestamp, timestamp(seconds, micros)))
+                let value = DateTimeValue::from_timestamp(seconds, micros);
+                temporal(TemporalValue::new(TemporalKind::Timestamp, value))
             }
             (Value::Text(bytes), _) => Datum::Text(self.charset.decode(bytes)),
             (Value::Bytes(_), ColumnKind::Geometry) => Datum::Geometry(Geometry(raw)),

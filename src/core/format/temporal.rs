@@ -2,9 +2,10 @@
 
 use time::{Date, Month, OffsetDateTime};
 
-use crate::core::filter::temporal::{DateTimeParts, parse_date_time, parse_time};
+use crate::core::filter::temporal::{parse_date_time, parse_time};
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::spec::ZeroDates;
+use crate::core::row::value::DateTimeValue;
 use crate::core::table::schema::ColumnKind;
 
 pub(super) const SECOND_US: i64 = 1_000_000;
@@ -41,17 +42,17 @@ pub(super) struct TemporalValue {
 }
 
 impl TemporalValue {
-    pub(crate) fn new(kind: TemporalKind, (year, month, day, hours, minutes, seconds, micros): DateTimeParts) -> Self {
-        let seconds = (i64::from(hours) * 60 + i64::from(minutes)) * 60 + i64::from(seconds);
+    pub(crate) fn new(kind: TemporalKind, value: DateTimeValue) -> Self {
+        let seconds = (i64::from(value.hours) * 60 + i64::from(value.minutes)) * 60 + i64::from(value.seconds);
         Self {
             kind,
-            date: (year, month, day),
-            time_us: seconds * SECOND_US + i64::from(micros),
+            date: (value.year, value.month, value.day),
+            time_us: seconds * SECOND_US + i64::from(value.micros),
         }
     }
 
     pub(crate) fn epoch(kind: TemporalKind) -> Self {
-        Self::new(kind, (1970, 1, 1, 0, 0, 0, 0))
+        Self::new(kind, DateTimeValue::date(1970, 1, 1))
     }
 
     pub(crate) fn time(time_us: i64) -> Self {

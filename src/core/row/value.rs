@@ -38,8 +38,8 @@ pub struct TimeValue {
     pub micros: u32,
 }
 
-/// A date with a time; each part may be zero, as MySQL allows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+/// A date with a time; each part may be zero, as MySQL allows. The fields are in comparison order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DateTimeValue {
     /// 0–9999.
     pub year: u16,
@@ -58,6 +58,16 @@ pub struct DateTimeValue {
 }
 
 impl DateTimeValue {
+    /// Returns midnight of a date.
+    pub(crate) fn date(year: u16, month: u8, day: u8) -> Self {
+        Self {
+            year,
+            month,
+            day,
+            ..Self::default()
+        }
+    }
+
     /// Converts seconds since the Unix epoch to a UTC date and time; 0 becomes the zero date. The date calculation follows
     /// `civil_from_days` in Hinnant's "chrono-Compatible Low-Level Date Algorithms".
     pub(crate) fn from_timestamp(seconds: u32, micros: u32) -> Self {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use data_encoding::HEXLOWER;
 use mysql_async::{Row, Value};
 
+use crate::core::filter::temporal::{date_time_fields, time_fields};
 use crate::core::schema::literal::Literal;
 use crate::core::sql::charset::Charset;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -180,40 +181,18 @@ fn typed(kind: &ColumnKind, text: Vec<u8>) -> Value {
     value.unwrap_or(Value::Bytes(text))
 }
 
-/// Parses `2026-12-22`, optionally followed by ` 10:00:00.5`.
 fn date_time(text: &str) -> Option<Value> {
-    let (date, time) = text.split_once(' ').unwrap_or((text, "0:0:0"));
-    let mut date = date.split('-');
-    let year = date.next()?.parse().ok()?;
-    let month = date.next()?.parse().ok()?;
-    let day = date.next()?.parse().ok()?;
-    let (hours, minutes, seconds, micros) = clock(time)?;
+    let at = date_time_fields(text)?;
     Some(Value::Date(
-        year,
-        month,
-        day,
-        hours.try_into().ok()?,
-        minutes,
-        seconds,
-        micros,
+        at.year, at.month, at.day, at.hours, at.minutes, at.seconds, at.micros,
     ))
 }
 
-/// Parses a TIME such as `-838:59:59.000001`.
 fn time(text: &str) -> Option<Value> {
-    let (hours, minutes, seconds, micros) = clock(text.trim_start_matches('-'))?;
-    let hour = u8::try_from(hours % 24).ok()?;
-    Some(Value::Time(text.starts_with('-'), hours / 24, hour, minutes, seconds, micros))
-}
-
-/// Hours, minutes, seconds and microseconds.
-fn clock(text: &str) -> Option<(u32, u8, u8, u32)> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let mut parts = whole.split(':');
-    let hours = parts.next()?.parse().ok()?;
-    let minutes = parts.next()?.parse().ok()?;
-    let seconds = parts.next()?.parse().ok()?;
-    Some((hours, minutes, seconds, format!("{fraction:0<6}").parse().ok()?))
+    let at = time_fields(text)?;
+    let days = u32::from(at.hours / 24);
+    let hour = u8::try_from(at.hours % 24).ok()?;
+    Some(Value::Time(at.is_negative, days, hour, at.minutes, at.seconds, at.micros))
 }
 
 /// The implicit default of a NOT NULL column without a DEFAULT clause.
