@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use data_encoding::HEXLOWER_PERMISSIVE;
-
 use crate::core::filter::temporal::time_micros;
 use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::core::format::error::FormatError;
@@ -153,13 +151,10 @@ impl RecordColumn {
                 Some(Datum::Temporal(TemporalValue::parse(kind, text), digits))
             }
             (DeclaredDefault::Text(text), None) => self.parse(text),
-            (DeclaredDefault::Hex(digits), _) => {
-                let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?;
-                Some(match self.kind() {
-                    ColumnKind::Binary { .. } | ColumnKind::VarBinary { .. } => Datum::Bytes(bytes.into()),
-                    _ => Datum::Text(self.charset.decode(&bytes).into_owned().into()),
-                })
-            }
+            (DeclaredDefault::Bytes(bytes), _) => Some(match self.kind() {
+                ColumnKind::Binary { .. } | ColumnKind::VarBinary { .. } => Datum::Bytes(bytes.as_slice().into()),
+                _ => Datum::Text(self.charset.decode(bytes)),
+            }),
         }
     }
 

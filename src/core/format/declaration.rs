@@ -2,35 +2,26 @@
 //!
 //! If a column is missing from the table's definition, its description is derived from its `ColumnKind`.
 
-use data_encoding::HEXUPPER;
-
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::data_type::{DataType, Sign};
 use crate::core::schema::literal::{Literal, integer};
 use crate::core::table::schema::{Column, TableSchema};
 
-#[derive(Debug)]
-pub(super) struct TableDeclaration {
-    /// One declaration for each column of the `TableSchema`, in the same order.
-    pub columns: Vec<ColumnDeclaration>,
-    pub charset: Option<String>,
-    pub comment: Option<String>,
+/// Returns the table's default character set; `None` if its definition is unknown.
+pub(super) fn default_charset(table: &TableSchema) -> Option<&str> {
+    let definition = &table.definition;
+    (!definition.columns.is_empty()).then(|| definition.collation.charset())
 }
 
-impl TableDeclaration {
-    pub(crate) fn new(table: &TableSchema) -> Self {
-        let definition = &table.definition;
-        let column = |column: &Column| {
-            definition
-                .column(&column.name)
-                .map_or_else(|| ColumnDeclaration::of_kind(column), ColumnDeclaration::new)
-        };
-        Self {
-            columns: table.columns.iter().map(column).collect(),
-            charset: (!definition.columns.is_empty()).then(|| definition.collation.charset().to_owned()),
-            comment: definition.options.comment(),
-        }
-    }
+/// Returns each column of the table with its declaration.
+pub(super) fn declared_columns(table: &TableSchema) -> impl Iterator<Item = (&Column, ColumnDeclaration)> {
+    table
+        .columns
+        .iter()
+        .map(|column| match table.definition.column(&column.name) {
+            Some(definition) => (column, ColumnDeclaration::new(definition)),
+            None => (column, ColumnDeclaration::of_kind(column)),
+        })
 }
 
 #[derive(Debug, Default)]
@@ -54,8 +45,8 @@ pub(super) struct ColumnDeclaration {
 pub(super) enum DeclaredDefault {
     /// The content of `'…'` or `b'…'`.
     Text(String),
-    /// The digits of `0x…`.
-    Hex(String),
+    /// The content of `0x…`.
+    Bytes(Vec<u8>),
     CurrentTimestamp,
 }
 
@@ -81,7 +72,7 @@ impl ColumnDeclaration {
             Some(ColumnDefault::Clock) => Some(DeclaredDefault::CurrentTimestamp),
             Some(ColumnDefault::Literal(Literal::Bytes(bytes))) => Some(match (data_type, integer(bytes)) {
                 (DataType::Bit(_), Some(bits)) => DeclaredDefault::Text(format!("{bits:b}")),
-                _ => DeclaredDefault::Hex(HEXUPPER.encode(bytes)),
+                _ => DeclaredDefault::Bytes(bytes.clone()),
             }),
             Some(ColumnDefault::Literal(literal)) => Some(DeclaredDefault::Text(literal.text())),
             _ => None,

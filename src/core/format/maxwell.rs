@@ -6,7 +6,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 
 use crate::core::format::column::{Datum, vector_elements};
-use crate::core::format::declaration::{ColumnDeclaration, TableDeclaration};
+use crate::core::format::declaration::{ColumnDeclaration, declared_columns, default_charset};
 use crate::core::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::core::format::json_writer::{JsonWriter, ToJson, compact};
 use crate::core::format::record::{Record, RecordSource, SchemaEvent};
@@ -201,17 +201,15 @@ fn marker(table: &RecordTable, kind: &str, source: &RecordSource<'_>) -> Record 
 }
 
 fn definition(table: &TableSchema) -> JsonWriter {
-    let declared = TableDeclaration::new(table);
     JsonWriter::object(|json| {
         write_table(&table.name, json);
-        json.member("charset", &declared.charset);
-        let columns = table.columns.iter().zip(&declared.columns);
-        json.name("columns").array(columns.map(column_definition));
+        json.member("charset", default_charset(table));
+        json.name("columns").array(declared_columns(table).map(column_definition));
         json.name("primary-key").array(own_key_names(table));
     })
 }
 
-fn column_definition((column, declared): (&Column, &ColumnDeclaration)) -> JsonWriter {
+fn column_definition((column, declared): (&Column, ColumnDeclaration)) -> JsonWriter {
     JsonWriter::object(|json| {
         json.member("type", &declared.base_type).member("name", &column.name);
         match &column.kind {

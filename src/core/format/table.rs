@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use crate::core::format::column::RecordColumn;
-use crate::core::format::declaration::TableDeclaration;
+use crate::core::format::declaration::declared_columns;
 use crate::core::format::error::FormatError;
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::partition::partition_hash;
@@ -45,8 +45,7 @@ impl RecordTable {
         topics: &mut TopicList,
     ) -> Result<Self, FormatError> {
         let name = &schema.name;
-        let declared = schema.columns.iter().zip(TableDeclaration::new(schema).columns);
-        let columns = declared.map(|(column, declaration)| RecordColumn::new(name, column, declaration));
+        let columns = declared_columns(schema).map(|(column, declaration)| RecordColumn::new(name, column, declaration));
         let key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
         let partition_rule = match selected_columns(schema, &spec.partition_columns, "partition_columns")? {
             Some(columns) => PartitionRule::Columns(columns),

@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXUPPER;
+
 use crate::core::format::column::members;
 use crate::core::format::debezium::connect_schema::ConnectSchema;
 use crate::core::format::debezium::control_topic::ControlTopic;
 use crate::core::format::debezium::field::length;
 use crate::core::format::debezium::source_block::{EventSubject, SourceBlock};
-use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault, TableDeclaration};
+use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault, declared_columns, default_charset};
 use crate::core::format::error::FormatError;
 use crate::core::format::jdbc_type::JdbcType;
 use crate::core::format::json_writer::JsonWriter;
@@ -93,14 +95,14 @@ impl SchemaChangeTopic {
     }
 
     fn table(&self, table: &TableSchema) -> JsonWriter {
-        let declared = TableDeclaration::new(table);
-        let columns = table.columns.iter().zip(&declared.columns).zip(1..);
-        let columns = columns.map(|((column, declared), position)| self.column(column, declared, position));
+        let comment = table.definition.options.comment();
+        let columns = declared_columns(table).zip(1..);
+        let columns = columns.map(|((column, declared), position)| self.column(column, &declared, position));
         JsonWriter::object(|json| {
-            json.member("defaultCharsetName", &declared.charset);
+            json.member("defaultCharsetName", default_charset(table));
             json.name("primaryKeyColumnNames").array(own_key_names(table));
             json.name("columns").array(columns);
-            json.member("comment", declared.comment.as_ref().filter(|_| self.spec.comments));
+            json.member("comment", comment.as_ref().filter(|_| self.spec.comments));
         })
     }
 
@@ -232,7 +234,7 @@ fn create_database(table: &TableSchema) -> String {
 fn default_expression(default: &DeclaredDefault) -> String {
     match default {
         DeclaredDefault::Text(text) => text.replace('\0', "\\0"),
-        DeclaredDefault::Hex(digits) => format!("0x{digits}"),
+        DeclaredDefault::Bytes(bytes) => format!("0x{}", HEXUPPER.encode(bytes)),
         DeclaredDefault::CurrentTimestamp => "1970-01-01 00:00:00".into(),
     }
 }
