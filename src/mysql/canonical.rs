@@ -5,6 +5,7 @@
 //! rows with those of the binlog, and compares keys as bytes. `core::row::layout` adds the null bitmap and length prefixes.
 
 use mysql_async::Value;
+use time::{Date, Month, OffsetDateTime};
 
 use crate::core::json::scalar_order::PARTS_MARK;
 use crate::core::json::stored_text::VERBATIM;
@@ -457,18 +458,11 @@ fn put_time(out: &mut Vec<u8>, is_negative: bool, whole: i64, micros: i64, fsp: 
 
 /// Days from 1970-01-01; 0 for the zero date, which TIMESTAMP stores as second 0.
 fn epoch_days(year: u16, month: u8, day: u8) -> u64 {
-    if year < 1970 {
-        return 0;
-    }
-    // Howard Hinnant's days_from_civil, years counted from March.
-    let (year, month) = if month <= 2 {
-        (u64::from(year) - 1, u64::from(month) + 9)
-    } else {
-        (u64::from(year), u64::from(month) - 3)
-    };
-    let year_of_era = year % 400;
-    let day_of_year = (153 * month + 2) / 5 + u64::from(day) - 1;
-    (year / 400) * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
+    let date = Month::try_from(month).and_then(|month| Date::from_calendar_date(year.into(), month, day));
+    let days = date.map_or(0, |date| {
+        date.to_julian_day() - const { OffsetDateTime::UNIX_EPOCH.to_julian_day() }
+    });
+    u64::try_from(days).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use time::OffsetDateTime;
+
 use crate::core::row::{decimal, jsonb};
 use crate::core::table::schema::{ColumnKind, Storage};
 
@@ -68,34 +70,19 @@ impl DateTimeValue {
         }
     }
 
-    /// Converts seconds since the Unix epoch to a UTC date and time; 0 becomes the zero date. The date calculation follows
-    /// `civil_from_days` in Hinnant's "chrono-Compatible Low-Level Date Algorithms".
+    /// Converts seconds since the Unix epoch to a UTC date and time; 0 becomes the zero date.
     pub(crate) fn from_timestamp(seconds: u32, micros: u32) -> Self {
         if seconds == 0 {
             return Self::default();
         }
-        let days = seconds / 86_400;
-        let rest = seconds % 86_400;
-        let shifted = days + 719_468;
-        let era_day = shifted % 146_097;
-        let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
-        let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
-        let month_from_march = (5 * year_day + 2) / 153;
-        let day = year_day - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 {
-            month_from_march + 3
-        } else {
-            month_from_march - 9
-        };
-        let year = era_year + shifted / 146_097 * 400 + u32::from(month <= 2);
-        let small = |number: u32| u8::try_from(number).expect("a part of a date is below 100");
+        let at = OffsetDateTime::from_unix_timestamp(seconds.into()).expect("32 bits of seconds end in 2106");
         Self {
-            year: u16::try_from(year).expect("32 bits of seconds end in 2106"),
-            month: small(month),
-            day: small(day),
-            hours: small(rest / 3_600),
-            minutes: small(rest / 60 % 60),
-            seconds: small(rest % 60),
+            year: u16::try_from(at.year()).expect("32 bits of seconds begin in 1970"),
+            month: at.month().into(),
+            day: at.day(),
+            hours: at.hour(),
+            minutes: at.minute(),
+            seconds: at.second(),
             micros,
         }
     }
