@@ -448,7 +448,10 @@ impl Expression {
             }
             // Other servers garble a string that has an introducer and needs escaping, or a character outside ASCII.
             [Term::Value(Some(charset), literal), ..] if !server.is_mysql_at_least(80_000) && !charset.is_binary() => {
-                let is_fragile = |text: &String| !text.is_ascii() || text.contains(['\'', '\\']);
+                let is_fragile = |text: &String| {
+                    text.chars()
+                        .any(|character| !matches!(character, ' '..='~') || matches!(character, '\'' | '\\'))
+                };
                 let text = charset.decode(literal.bytes()?).filter(is_fragile)?;
                 Some((1, vec![Term::Value(None, Literal::Text(text))]))
             }

@@ -343,6 +343,11 @@ pub(super) fn add_indexes(
     present: &[Index],
     server: ServerVersion,
 ) -> Result<Vec<String>> {
+    let is_present = |name: &str, index: &Index| {
+        let mut candidates = present.iter().filter(|own| is_same_name(&own.name, name));
+        candidates.any(|own| (own.kind, &own.parts) == (index.kind, &index.parts))
+    };
+    let mut guessed = None;
     let mut replaced = Vec::new();
     for index in added {
         // The source accepted the name, so it had already dropped any index that still has it here.
@@ -353,13 +358,9 @@ pub(super) fn add_indexes(
             .iter_mut()
             .filter(|old| old.origin == IndexOrigin::Unknown && index.replaces(old, server))
         {
-            // If the source lacks the new index, a later statement has dropped it, or has given the name to another table.
-            if !present.iter().any(|own| own.parts == index.parts) {
-                return unsupported(format!("an index that may replace the index {:?}", old.name));
-            }
+            guessed = Some(old.name.clone());
             let may_take_name = index.name.is_empty() && is_same_name(index.stem(), &old.name);
-            let is_present = |name: &str| present.iter().any(|own| is_same_name(&own.name, name));
-            let has_survived = is_present(&old.name) && (!may_take_name || is_present(&format!("{}_2", old.name)));
+            let has_survived = is_present(&old.name, old) && (!may_take_name || is_present(&format!("{}_2", old.name), &index));
             old.origin = if has_survived {
                 IndexOrigin::User
             } else {
@@ -378,7 +379,10 @@ pub(super) fn add_indexes(
             indexes[at].name = unused_name(indexes[at].stem(), &indexes[..at])?;
         }
     }
-
+    // If the source lacks a part of the result, later statements have changed the table, and its indexes prove nothing.
+    if let Some(name) = guessed.filter(|_| !indexes.iter().all(|index| is_present(&index.name, index))) {
+        return unsupported(format!("an index that may replace the index {name:?}"));
+    }
     Ok(replaced.into_iter().map(|index| index.name).collect())
 }
 

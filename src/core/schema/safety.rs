@@ -19,21 +19,25 @@ use crate::core::sql::name::has_name;
 /// Operators and functions that give the same result on all servers.
 const LOGICAL: &str = ", and or xor not ! is null true false case when then else end if ifnull coalesce";
 /// Like `LOGICAL`, for integers and decimals. Servers differ in how they convert a string to a number.
-const ARITHMETIC: &str = "+ - * % div mod abs sign floor ceil ceiling greatest least";
+const ARITHMETIC: &str = "+ - * % div mod abs sign floor ceil ceiling";
 /// Like `LOGICAL`, for integers alone.
 const BITWISE: &str = "& | ^ << >>";
 /// Like `LOGICAL`, for integers, strings and dates. The families print the same decimal with different scales.
 const TEXTUAL: &str = "concat concat_ws left right substr substring length octet_length char_length character_length reverse hex md5 sha \
-    sha1 sha2 crc32 year month day dayofmonth to_days date cast as char charset signed utf8mb4 utf8mb3 utf8 latin1 ascii";
+    sha1 sha2 crc32";
+/// Like `TEXTUAL`, but the result has the server's default collation, so it must not be compared.
+const CASTING: &str = "cast as char charset signed utf8mb4 utf8mb3 utf8 latin1 ascii";
+/// Like `LOGICAL`, for dates. Servers differ in how they convert a string to a date.
+const CALENDAR: &str = "year month day dayofmonth to_days date";
 /// Like `LOGICAL`, as long as both servers use the same collation for the operands.
 const COLLATED: &str = "= <=> <> != < > <= >= in between like nullif lower lcase upper ucase";
 /// Further words whose results depend only on their arguments and on the session settings that the binary log records.
-const DETERMINISTIC: &str = "~ unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
+const DETERMINISTIC: &str = "~ greatest least unsigned decimal round truncate pow power sqrt trim ltrim rtrim replace repeat lpad rpad unhex convert using binary collate \
      json json_array json_object json_extract json_unquote point interval second minute hour now current_timestamp curdate \
      current_date curtime current_time date_add date_sub time datetime";
-/// Further words that MySQL 5.7 and 8 evaluate alike. They differ in others, such as `REGEXP` and the bit operators on strings.
-const STABLE_IN_MYSQL: &str = "/ substring_index locate instr isnull date_format dayofweek dayofyear weekday week yearweek quarter datediff \
-     timestampdiff unix_timestamp from_unixtime json_length json_contains json_type st_x st_y inet_aton inet6_aton";
+/// Further words that MySQL 5.7 and 8 evaluate alike. They differ in many others, such as `REGEXP`, `GREATEST`, `LPAD` and `ST_X`.
+const STABLE_IN_MYSQL: &str = "/ round truncate trim ltrim rtrim replace unhex substring_index date_format dayofweek dayofyear weekday quarter \
+     datediff unix_timestamp from_unixtime json_extract json_unquote json_length inet_aton inet6_aton";
 
 /// How the source and the target carry out a change.
 #[derive(Clone, Copy, Debug)]
@@ -133,8 +137,7 @@ fn may_differ(
 /// Whether MySQL 5.7 and 8 evaluate the expression alike, except that 5.7 prints the JSON number 1.0 as `1`. That exception only
 /// causes a warning, because the values that applications extract from JSON must still be computed after a migration.
 fn is_stable_in_mysql(expression: &Expression) -> bool {
-    has_ascii_literals(expression)
-        && expression.uses_only(&[LOGICAL, ARITHMETIC, TEXTUAL, COLLATED, DETERMINISTIC, STABLE_IN_MYSQL])
+    has_ascii_literals(expression) && expression.uses_only(&[LOGICAL, ARITHMETIC, TEXTUAL, CALENDAR, COLLATED, STABLE_IN_MYSQL])
 }
 
 /// MySQL 5.7 can truncate any other literal of a generated column whenever it alters the table.
@@ -175,13 +178,18 @@ fn is_portable(
     }));
     kinds.remove(&ValueKind::Integer);
     let uses_only = |lists: &[&str]| expression.uses_only(&[&[LOGICAL], lists].concat());
+    let is_string = |column: &&ColumnDefinition| column.collation.is_some();
     match kinds.into_iter().collect::<Vec<_>>()[..] {
-        [] => uses_only(&[ARITHMETIC, COLLATED, BITWISE]) || uses_only(&[TEXTUAL]),
+        [] => uses_only(&[ARITHMETIC, COLLATED, BITWISE]) || uses_only(&[TEXTUAL, CASTING]),
         [ValueKind::Decimal] => uses_only(&[ARITHMETIC, COLLATED]),
-        [ValueKind::Text] if !keeps_collations(expression, table, target) => uses_only(&[TEXTUAL]),
+        [ValueKind::Text] if uses_only(&[TEXTUAL, CASTING]) => true,
+        [ValueKind::Text] if !operands.iter().any(is_string) => {
+            uses_only(&[COLLATED]) || uses_only(&[TEXTUAL, CASTING, CALENDAR])
+        }
+        [ValueKind::Text] if !keeps_collations(expression, table, target) => false,
         // A string that is made from a number or a date has the collation of the connection.
-        [ValueKind::Text] if operands.iter().all(|column| column.collation.is_some()) => uses_only(&[COLLATED, TEXTUAL]),
-        [ValueKind::Text] => uses_only(&[COLLATED]) || uses_only(&[TEXTUAL]),
+        [ValueKind::Text] if operands.iter().all(is_string) => uses_only(&[COLLATED, TEXTUAL]),
+        [ValueKind::Text] => uses_only(&[COLLATED]),
         _ => false,
     }
 }
@@ -246,8 +254,8 @@ impl Judge<'_> {
         if has_name(self.on.plain_columns, &column.name) {
             return self.keeps_expression(column) && (!is_zoned || !self.change.intent.rebuilds && !self.on.is_by_tool);
         }
-        // A rebuild recomputes a stored column in the session's time zone.
-        !generated.is_stored || !is_zoned || self.has_same_zone()
+        // Copying the table recomputes a stored column in the session's time zone, whereas a rebuild in place does not.
+        !generated.is_stored || !is_zoned || self.has_same_zone() && !self.change.intent.rebuilds
     }
 
     /// Whether a column has the same type, and is computed in the same way from columns with the same values as before.
@@ -305,8 +313,16 @@ impl Judge<'_> {
             ColumnDefault::Clock => !self.on.is_by_tool,
             ColumnDefault::Expression(expression) => {
                 let is_zoned = after.is_zoned(&expression) || column.data_type.is_timestamp();
-                let is_repeatable = expression.uses_only(&[LOGICAL, ARITHMETIC, BITWISE, TEXTUAL, COLLATED, DETERMINISTIC])
-                    && (!is_zoned || self.has_same_zone());
+                let is_repeatable = expression.uses_only(&[
+                    LOGICAL,
+                    ARITHMETIC,
+                    BITWISE,
+                    TEXTUAL,
+                    CASTING,
+                    CALENDAR,
+                    COLLATED,
+                    DETERMINISTIC,
+                ]) && (!is_zoned || self.has_same_zone());
                 is_portable(&expression, Some(column), after, self.on.target) || self.is_replayed() && is_repeatable
             }
         }

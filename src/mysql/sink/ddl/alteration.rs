@@ -44,6 +44,8 @@ const CANNOT_ALTER: [u16; 18] = [
     1025, 1054, 1072, 1510, 1511, 1520, 1553, 1828, 1832, 1845, 1846, 1901, 3106, 3107, 3108, 3837, 3855, 3959,
 ];
 
+/// Errors for a value that does not fit its column. Outside strict mode, the source stores such a value of a generated column anyway.
+const VALUE_DOES_NOT_FIT: [u16; 4] = [1264, 1265, 1292, 1406];
 /// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
 const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -550,7 +552,9 @@ impl TargetChange {
         let is_curable = match step {
             DdlStep::Swap { .. } => error.disposition() == Disposition::Fatal && !error.is_missing_privilege(),
             _ => {
-                error.server_code().is_some_and(|code| CANNOT_ALTER.contains(&code)) && is_unchanged(&self.before, &self.current)
+                let has_generated = self.after.columns.iter().any(|column| column.generated.is_some());
+                let is_curable = |code| CANNOT_ALTER.contains(&code) || has_generated && VALUE_DOES_NOT_FIT.contains(&code);
+                error.server_code().is_some_and(is_curable) && is_unchanged(&self.before, &self.current)
             }
         };
         let before = at.known(step.tables()[0])?;

@@ -132,7 +132,11 @@ impl GeneratedZone {
                 present.remove(&key);
                 earlier.remove(&key);
             }
-            if let Some(after) = after.filter(|_| !matches!(change.plain(), Change::Partial { .. })) {
+            let is_identified = match (change.plain(), &sql.table().schema.key) {
+                (Change::Partial { after: Some(after), .. }, Some(key)) => key.columns.iter().all(|at| after.has(*at)),
+                (change, _) => !matches!(change, Change::Partial { .. }),
+            };
+            if let Some(after) = after.filter(|_| is_identified) {
                 present.insert(identity(after)?, after);
             }
             if matches!(change, Change::Cascade(_)) {

@@ -308,7 +308,7 @@ impl RowEvents {
         let is_partial = matches!(change, Change::Partial { .. });
         let has_json = || (0..self.columns()).any(|at| table.layout.is_json(at));
         match table.schema.key {
-            _ if is_partial && self.json_changes(change).is_ok_and(|found| found.is_some()) => false,
+            _ if is_partial && self.zone.is_none() && self.json_changes(change).is_ok_and(|found| found.is_some()) => false,
             // When looking up a row for an event, the server would not distinguish 1.0 from 1 inside a JSON document.
             None => self.are_required() && (matches!(change, Change::Insert { .. }) || !has_json()),
             // SQL is faster if each before image must be checked, because an event cannot share a packet with the check.

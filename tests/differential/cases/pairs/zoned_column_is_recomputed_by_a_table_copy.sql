@@ -1,0 +1,8 @@
+@servers 8.0 9.7
+CREATE TABLE t (id INT PRIMARY KEY, x INT, ts TIMESTAMP NULL, d DATE AS (DATE(ts)) STORED);
+@submit
+@sync
+SET time_zone='+05:00';
+INSERT INTO t (id,ts) VALUES (1,'2020-01-02 01:00:00');
+SET time_zone='+00:00';
+ALTER TABLE t ADD INDEX(x), ALGORITHM=COPY;
