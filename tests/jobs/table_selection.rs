@@ -278,6 +278,7 @@ fn dropped_table_may_have_an_unrelated_foreign_key_of_the_same_name() {
         "CREATE TABLE {}.c (id INT PRIMARY KEY, q INT, FOREIGN KEY (q) REFERENCES {}.q (k))",
     ]);
     cluster.job.sink = "existing_table = \"drop\"\n".into();
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
     cluster.start_job();
     assert_eq!(cluster.target_number("SELECT a FROM {}.c"), 1);
 }
