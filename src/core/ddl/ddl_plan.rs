@@ -195,12 +195,11 @@ fn rename(
         steps.push(DdlStep::Rename { pairs: kept, moved });
     }
     let is_replaced = |name: &TableName| is_foreign(name) && matches!(role(name), TableRole::Known | TableRole::Missing);
-    let stays_on_target =
-        |name: &&TableName| matches!(role(name), TableRole::Outside | TableRole::Covered) || leaving.contains(name);
+    let is_renamed_on_source_only = |name: &&TableName| role(name) != TableRole::Known || leaving.contains(name);
     let parents: BTreeSet<&TableName> = pairs
         .iter()
         .map(|(from, _)| from)
-        .filter(stays_on_target)
+        .filter(is_renamed_on_source_only)
         .filter(|name| is_parent(name))
         .collect();
     let repointed = parents.into_iter().map(|name| (name.clone(), name_after(name, pairs)));
