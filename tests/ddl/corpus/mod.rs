@@ -84,8 +84,10 @@ async fn compare(cases: &[Case], prefix: &str, has_changes: bool) -> Report {
                 rest[at].iter().map(|statement| &statement.sql).join("; ")
             );
             servers::while_stopped(name, |_| {});
-            (source, twin) = (sandbox(own, "source").await, sandbox(own, "twin").await);
             rest = &rest[at + 1..];
+            // The crash may have left a table that cannot be dropped, so the sandboxes get new schemas.
+            source = sandbox(own, &format!("source{}", rest.len())).await;
+            twin = sandbox(own, &format!("twin{}", rest.len())).await;
         }
         for sandbox in [source, twin].into_iter().chain(others) {
             sandbox.remove().await;
