@@ -18,6 +18,7 @@ mod monitoring;
 mod preflight;
 mod project;
 mod replication;
+mod resync;
 mod security;
 mod support;
 mod transport;

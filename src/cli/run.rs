@@ -118,6 +118,11 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     if let Some(text) = command.job_text() {
         read_file(text)?;
     }
+    if let Command::Resync(resync) = &command
+        && resync.dry_run
+    {
+        return ask(client, Command::Verify(resync.preview()), is_json);
+    }
     confirm(&command)?;
     if let Command::Switch(switch) = &mut command {
         switch.announce_hook();
@@ -230,10 +235,9 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
         }
         Command::Resync(resync) if !resync.yes => {
             let tables: Vec<String> = resync.tables.iter().map(ToString::to_string).collect();
-            let question = format!(
-                "replace the rows of {} on the target with those of the source (for Kafka: publish all rows again)?",
-                tables.join(", ")
-            );
+            let tables = if tables.is_empty() { "all tables".to_owned() } else { tables.join(", ") };
+            let question =
+                format!("replace the rows of {tables} on the target with those of the source (for Kafka: publish all rows again)?");
             ("resync", &resync.job, question)
         }
         _ => return Ok(()),

@@ -147,7 +147,7 @@ mod tests {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.state = JobPhase::Copying;
         view.headline = "orders is copying.".into();
-        view.copy.tables_detail = vec![TableProgress {
+        view.copy.tables_detail = vec![TableProgress { resync: None,
             schema: "shop".into(),
             table: "orders".into(),
             state: "copying".into(),

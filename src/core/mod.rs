@@ -34,6 +34,7 @@ pub mod placement;
 pub(crate) mod printable;
 pub(crate) mod record_admission;
 pub mod redactable;
+pub mod resync;
 pub mod row;
 pub mod schema;
 pub mod scope;

@@ -1,5 +1,6 @@
 //! The data path, one file per stage.
 
+pub(crate) mod answer_queue;
 pub mod byte_channel;
 pub mod error;
 pub(crate) mod join;

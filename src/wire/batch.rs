@@ -22,6 +22,8 @@ use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
+use crate::core::stream::resync_step::StepContent;
+use crate::wire::resync_head::ResyncHead;
 use crate::wire::txn_head::{DetailsHead, GtidHead, TxnHead};
 pub use crate::wire::weight::{change_bytes, item_bytes};
 
@@ -65,6 +67,7 @@ enum Head {
     Paired(TxnHead, Option<GtidHead>, String, String),
     /// Like `Txn` or `XaEnd`, plus the binlog position of each change. Sent only to Kafka sinks, which do not need origins.
     Detailed(TxnHead, Option<GtidHead>, DetailsHead),
+    Resync(ResyncHead),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -235,6 +238,7 @@ fn head_of(item: &Item) -> Head {
             is_last: chunk.is_last,
             rows: chunk.rows.iter().map(row_length).collect(),
         }),
+        Item::Resync(step) => Head::Resync(ResyncHead::new(step, row_length)),
         Item::Reset { table } => Head::Reset { table: table.0 },
         Item::Ddl(ddl) => Head::Ddl {
             json: ddl_json(ddl),
@@ -299,6 +303,11 @@ fn each_row(item: &Item, take: impl FnMut(&Row)) {
     match item {
         Item::Txn(part) => part.changes.iter().flat_map(Change::rows).for_each(take),
         Item::Chunk(chunk) => chunk.rows.iter().for_each(take),
+        Item::Resync(step) => {
+            if let StepContent::Rows { rows, .. } = &step.content {
+                rows.iter().for_each(take);
+            }
+        }
         Item::Start { .. } | Item::Table { .. } | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {}
     }
 }
@@ -375,6 +384,7 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
                 .collect::<Result<_, _>>()?,
             is_last: head.is_last,
         }),
+        Head::Resync(head) => Item::Resync(Box::new(head.into_step(|length| body.row(length))?)),
         Head::Reset { table } => Item::Reset { table: SchemaId(table) },
         Head::Ddl { json, statement } => Item::Ddl(Box::new(Ddl {
             statement,
@@ -625,7 +635,7 @@ mod tests {
             since: set("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9"),
             rows_estimate: Some(7),
         };
-        Item::Scope(Box::new(ScopeChange {
+        Item::Scope(Box::new(ScopeChange { restart: None,
             scope: JobScope::new(vec![table().name], Selection::default(), [("shop.o".to_owned(), 3)].into()),
             leaving: leaving.into_iter().map(|table| TableName::new("shop", table)).collect(),
             copied: vec![by],
@@ -759,7 +769,7 @@ mod tests {
     /// `REFERENCE=write` creates the golden file, but never replaces it (docs/reference/stability.md).
     #[test]
     fn every_kind_of_item_has_its_golden_bytes() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v4/batch.bin");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v5/batch.bin");
         let bytes = encoded(&every_item(), Compression::None);
         if std::env::var("REFERENCE").as_deref() == Ok("write") && !path.exists() {
             std::fs::write(&path, &bytes).expect("the golden file is writable");

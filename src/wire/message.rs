@@ -37,7 +37,7 @@ use crate::wire::json::Json;
 
 /// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
 /// mismatch. Peers with a different version are rejected.
-pub const WIRE_VERSION: u32 = 4;
+pub const WIRE_VERSION: u32 = 5;
 
 /// A message type with its own frame kind. If the kind has the [`DATA`] bit set, the message may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {
@@ -173,6 +173,8 @@ pub enum SinkToSource {
     Scope(Json<JobScope>),
     /// The schema change that halted the stream is committed.
     Resume(Json<Resumption>),
+    /// A `ResyncAnswer`.
+    Compared { chunk: u64, marked: Vec<u8> },
 }
 
 /// A message from the source to the sink, sent between batches.

@@ -8,5 +8,6 @@ pub mod frame;
 pub mod json;
 pub mod message;
 pub(crate) mod pieces;
+mod resync_head;
 mod txn_head;
 mod weight;

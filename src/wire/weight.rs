@@ -2,7 +2,8 @@
 //!
 //! `batch` does the encoding. For the size of a change in memory, see `Change::memory_bytes`.
 
-use crate::core::row::change::Change;
+use crate::core::row::change::{Change, Key, Row};
+use crate::core::stream::resync_step::StepContent;
 use crate::core::stream::item::Item;
 use crate::core::stream::log_details::LogDetails;
 use crate::wire::batch::{catalog_json, ddl_json, scope_json};
@@ -13,6 +14,9 @@ const ITEM_BYTES: usize = 128;
 
 /// Maximum overhead of a change or of a chunk's row, excluding the row data.
 const ROW_BYTES: usize = 16;
+
+/// Maximum size of a 64-bit number.
+const VARINT_BYTES: usize = 9;
 
 /// Maximum size of a prepared transaction's GTID, excluding its tag.
 const GTID_BYTES: usize = 40;
@@ -46,10 +50,15 @@ pub fn item_bytes(item: &Item) -> usize {
                     + part.position.file.len()
                     + part.changes.iter().map(change_bytes).sum::<usize>()
             }
-            Item::Chunk(chunk) => {
-                let keys = [&chunk.low, &chunk.high].into_iter().flatten().flat_map(|key| &key.0);
-                keys.map(|value| value.len() + 9).sum::<usize>()
-                    + chunk.rows.iter().map(|row| row.0.len() + ROW_BYTES).sum::<usize>()
+            Item::Chunk(chunk) => range_bytes([&chunk.low, &chunk.high]) + rows_bytes(&chunk.rows),
+            Item::Resync(step) => {
+                let content = match &step.content {
+                    StepContent::Summary(sums) => sums.len() * VARINT_BYTES,
+                    StepContent::Listing { differing, rows } => differing.len() + rows.len() * 2 * VARINT_BYTES,
+                    StepContent::Rows { rows, .. } => rows_bytes(rows),
+                };
+                let acknowledged = step.acknowledged.as_ref().map_or(0, |set| set.to_string().len());
+                range_bytes([&step.chunk.low, &step.chunk.high]) + acknowledged + content
             }
             Item::Reset { .. } => 0,
             Item::Ddl(ddl) => ddl.statement.len() + ddl_json(ddl).len(),
@@ -66,6 +75,15 @@ pub fn change_bytes(change: &Change) -> usize {
         Change::Insert { .. } | Change::Update { .. } | Change::Delete { .. } | Change::Cascade(_) => 0,
     };
     ROW_BYTES + images + change.rows().map(|row| row.0.len()).sum::<usize>()
+}
+
+fn range_bytes(bounds: [&Option<Key>; 2]) -> usize {
+    let values = bounds.into_iter().flatten().flat_map(|key| &key.0);
+    values.map(|value| value.len() + VARINT_BYTES).sum()
+}
+
+fn rows_bytes(rows: &[Row]) -> usize {
+    rows.iter().map(|row| row.0.len() + ROW_BYTES).sum()
 }
 
 fn details_bytes(details: &LogDetails) -> usize {

@@ -71,7 +71,7 @@ impl Sink {
                 rows.into_iter().for_each(|row| self.insert(row));
                 self.is_done |= is_last;
             }
-            Item::Start { .. } | Item::Table { .. } | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {}
+            _ => {}
         }
     }
 

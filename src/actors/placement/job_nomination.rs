@@ -210,7 +210,7 @@ impl JobNomination {
         let restart = self.record.as_ref().map_or(0, |record| record.restart);
         let fixed = self.run.as_ref().map(|run| canonical_json(&restart_fields(&run.spec)));
         let fixed = fixed.unwrap_or_default();
-        let skips = self.record.iter().flat_map(|record| record.skips.keys());
+        let skips = self.record.iter().flat_map(|record| record.current_skips().into_keys());
         let skips: String = skips.map(|gtid| format!("{gtid} ")).collect();
         let parts = [
             id.to_string(),
@@ -322,7 +322,7 @@ impl JobNomination {
             last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
             began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
             restarts: record.restart,
-            skips: record.skips.clone(),
+            skips: record.current_skips(),
             resolve_request: ResolveRequest::of(record),
         })
     }

@@ -18,7 +18,6 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::actors::verify::repair::report_handler;
 use crate::actors::verify::runs::{Verifications, applied, begin, recopy_detector, sink_status, spec_of};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
@@ -160,7 +159,6 @@ impl ContinuousVerifier {
             query_source: verifications.query_source(&self.peer, &self.spec),
             applied: applied(&self.peer, &self.job),
             is_copied_again: recopy_detector(&self.target, &self.job, copy),
-            settle: report_handler(),
             report,
         }
     }

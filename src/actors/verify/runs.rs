@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
-use crate::actors::verify::repair::repair_handler;
+use crate::actors::verify::repair;
 use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::disposition::Disposition;
@@ -98,11 +98,11 @@ impl Verifications {
         order: Option<VerifyRequest>,
     ) -> Result<Option<VerifyReport>, Fault> {
         let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
-        if claim.is_none() && order.is_none() && !is_finished(record) {
+        if claim.is_none() && order.is_none() && finished_owner(peer, record).is_none_or(|_| record.holds.is_empty()) {
             // The job has no owner, but any peer can read the last report, because it is stored on the target.
             return self.handle_locally(peer, record, order).await;
         }
-        let owner = if is_finished(record) {
+        let owner = if is_at_rest(record, order.as_ref()) {
             finished_owner(peer, record)
         } else {
             claim.map(|claim| claim.owner.clone())
@@ -222,8 +222,8 @@ impl Verifications {
         let sink = spec.require_mysql("`peer verify`")?;
         let target = Ownership::new(sink);
         let (tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
-        let is_finished = peer.jobs().view().get(&job.name).is_some_and(|record| is_finished(record));
-        if !is_comparable(peer, &job.name).await {
+        let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
+        if !is_comparable(peer, &job.name, &order).await {
             return Err(not_running(&job.name));
         }
         if tables.is_empty() {
@@ -240,11 +240,11 @@ impl Verifications {
             });
         }
         if is_finished && order.repair == Repair::Apply {
-            let fix = "run the statements that `--repair dry` prints, or copy the tables again";
+            let fix = "run `peer resync JOB`";
             return Err(Fault::new(
                 ErrorCode::VerifyUnavailable,
                 format!("repair of job {}", job.name),
-                "the job has finished its copy and no longer owns the target",
+                "the job has finished its copy or has stopped, and no longer owns the target",
                 "a running job",
                 fix,
             ));
@@ -264,7 +264,6 @@ impl Verifications {
             tables,
             target: spec.sink.endpoint().clone(),
             digesters: self.digesters.clone(),
-            settle: repair_handler(peer, &job, sink, query_source.clone()),
             query_source,
             applied: if is_finished {
                 Arc::new(|| {
@@ -389,8 +388,14 @@ fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
         .or_else(best)
 }
 
-async fn is_comparable(peer: &PeerHandle, job: &JobName) -> bool {
-    peer.jobs().view().get(job).is_some_and(|record| is_finished(record)) || sink_status(peer, job).await.is_some()
+/// Whether the comparison reads both sides as they are, without waiting for the job. A job that does not run is compared only to
+/// preview a repair, because the changes that it has yet to apply show as differences. `order` is `None` if only the report is read.
+fn is_at_rest(record: &JobRecord, order: Option<&VerifyRequest>) -> bool {
+    is_finished(record) || !record.holds.is_empty() && order.is_none_or(|order| order.repair == Repair::Dry)
+}
+
+async fn is_comparable(peer: &PeerHandle, job: &JobName, order: &VerifyRequest) -> bool {
+    peer.record(job).is_some_and(|record| is_at_rest(&record, Some(order))) || sink_status(peer, job).await.is_some()
 }
 
 /// Compares the tables, and then lists the missing tables: those that the job selects on the source but has not created on the
@@ -429,7 +434,7 @@ async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Resul
 /// Returns the server in `hosts` that the job currently streams from, or `None` if there is none. The comparison must read from
 /// that server, because the others may be further behind than the target.
 async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSpec> {
-    if spec.source.standbys.is_empty() || peer.jobs().view().get(&spec.name).is_some_and(|record| is_finished(record)) {
+    if spec.source.standbys.is_empty() || peer.record(&spec.name).is_some_and(|record| !record.holds.is_empty()) {
         return Some(spec.source.endpoint.clone());
     }
     let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
@@ -527,7 +532,15 @@ async fn run(
     // `started_at` is `None` for a resumed comparison, because its first rows were read at an unknown time before the
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
-    let mut comparing = std::pin::pin!(compare_all(args, &target, job));
+    let order = report.borrow().order.clone();
+    let is_repair = order.repair == Repair::Apply;
+    let mut comparing = std::pin::pin!(async {
+        compare_all(args.clone(), &target, job).await?;
+        if is_repair {
+            repair::run(&peer, job, &target, args).await?;
+        }
+        Ok(())
+    });
     let mut ticks = ticker(SAVE_INTERVAL);
     let ended = loop {
         tokio::select! {
@@ -535,14 +548,14 @@ async fn run(
             () = stop.cancelled() => break Err(FlowError::Ended("both sides were being compared, because an operator stopped the comparison")),
             _ = ticks.tick() => {}
         }
-        if !is_comparable(&peer, &job.name).await {
+        if !is_comparable(&peer, &job.name, &order).await {
             break Err(NOT_HERE);
         }
         report.send_modify(|report| report.seen_at = Some(peer.now_rfc3339()));
         let so_far = report.borrow().clone();
         store_report(&target, job, &so_far).await;
     };
-    let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name).await;
+    let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name, &order).await;
     let last = VerifyReport {
         seen_at: Some(peer.now_rfc3339()),
         has_lost_sink,

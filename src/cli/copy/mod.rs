@@ -47,7 +47,7 @@ pub struct CopyCommand {
     #[arg(long)]
     follow: bool,
     /// What to do with a target table that has rows [default: refuse]
-    #[arg(long, value_name = "ACTION", value_parser = ["truncate", "drop"])]
+    #[arg(long, value_name = "ACTION", value_parser = ["sync", "truncate", "drop"])]
     existing_table: Option<String>,
     /// Discard the progress of an interrupted copy
     #[arg(long)]

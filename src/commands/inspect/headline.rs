@@ -136,11 +136,13 @@ fn copying(view: &StatusView) -> String {
         .eta_ms
         .filter(|ms| *ms > 0)
         .map(|ms| format!(", about {} left", span(ms)));
+    let is_resyncing = copy.tables_detail.iter().any(|table| table.state == "resyncing");
+    let activity = if is_resyncing { "resynchronizing" } else { "copying" };
     if copy.tables.is_none() {
         "is copying".to_owned()
     } else {
         format!(
-            "is copying: {done} of {tables} tables, {}{of} rows{}",
+            "is {activity}: {done} of {tables} tables, {}{of} rows{}",
             count(copy.rows.unwrap_or(0)),
             left.unwrap_or_default()
         )

@@ -19,7 +19,7 @@ use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job::resync::check_shared_resyncs;
+use crate::commands::job::resync::two_way_update_fault;
 use crate::commands::job::submit::json_of;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
@@ -110,7 +110,7 @@ impl PeerCommand for Plan {
             tables.own.clone()
         };
         if let Some(scope) = &scope {
-            plan.faults.extend(check_shared_resyncs(peer, scope, &spec, &own).await);
+            plan.faults.extend(two_way_update_fault(scope, &spec, &own));
         }
         let others = overlap_findings(peer, &spec, &own).await;
         let json = json_of(&spec);

@@ -23,7 +23,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::check;
 use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
-use crate::commands::job::resync::check_shared_resyncs;
+use crate::commands::job::resync::two_way_update_fault;
 use crate::commands::job_change::{live_job, refuse_during_switch, table_error};
 use crate::commands::target::target_error;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
@@ -208,7 +208,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
         && (&before.tables, &before.selection) != (&new.tables, &new.selection)
     {
         let tables = job_tables(peer.me(), &new).await;
-        faults.extend(check_shared_resyncs(peer, &before.scope(), &new, &tables).await);
+        faults.extend(two_way_update_fault(&before.scope(), &new, &tables));
     }
     Faults(faults).or(()).map_err(CommandError::exists)
 }

@@ -31,7 +31,8 @@ impl ExistingRows {
             return Self::Kept("a `start` that skips the copy");
         }
         match sink.existing_table {
-            ExistingTable::Merge => Self::Kept("`existing_table`"),
+            // A resynchronization leaves the rows that the job does not own.
+            ExistingTable::Merge | ExistingTable::Sync => Self::Kept("`existing_table`"),
             ExistingTable::Truncate | ExistingTable::Drop => Self::Removed("`existing_table`"),
             ExistingTable::Empty if sink.drop_triggers => Self::Removed("`drop_triggers`"),
             ExistingTable::Empty => Self::Refused,

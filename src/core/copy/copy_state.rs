@@ -15,7 +15,7 @@ use crate::core::row::change::{Change, Key};
 use crate::core::row::layout::RowError;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::progress::CopyRow;
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Compares a key with a chunk boundary, in the order of the source's index.
@@ -56,7 +56,7 @@ impl CopyState {
             let cursor = if schema.key.is_some() { row.cursor.clone() } else { None };
             tables.insert(
                 number,
-                CopyTable::new(number, schema.clone(), cursor, row.is_done, row.since.clone()),
+                CopyTable::new(number, schema.clone(), cursor, row.is_done, row.since.clone()).with_old_rows(row.old_rows),
             );
         }
         Self {
@@ -82,6 +82,10 @@ impl CopyState {
     /// The copy of one table. `None` if it is not copied.
     pub fn table(&self, id: SchemaId) -> Option<&CopyTable> {
         self.tables.get(&id)
+    }
+
+    pub fn table_mut(&mut self, id: SchemaId) -> Option<&mut CopyTable> {
+        self.tables.get_mut(&id)
     }
 
     pub fn tables(&self) -> impl Iterator<Item = (SchemaId, &CopyTable)> {
@@ -139,6 +143,14 @@ impl CopyState {
                 continue;
             }
             match self.tables.get_mut(&change.table()) {
+                Some(table) if table.old_rows() == ExistingRowsAction::Compared => {
+                    match table.route(change.clone(), order) {
+                        // A row that may be stale has moved to a key that is already compared.
+                        Err(RouteError::Moved { .. }) if table.restart() => self.restarted.push(change.table()),
+                        routed => drop(routed?),
+                    }
+                    kept.push(change);
+                }
                 Some(table) => kept.extend(table.route(change, order)?),
                 None => kept.push(change),
             }

@@ -19,6 +19,7 @@ use crate::core::row::key::{compare, key_of};
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::stream::item::{Chunk, Item};
 use crate::core::stream::position::{BinlogPosition, Position, is_at_or_after};
+use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{SchemaId, TableSchema};
 
@@ -126,6 +127,9 @@ pub struct CopyTable {
     backward_references: Option<Vec<Vec<usize>>>,
     /// Number of times that a foreign key cascade has restarted the copy.
     restarts: u32,
+    old_rows: ExistingRowsAction,
+    /// The number of closed chunks that are still being compared with the target.
+    held_chunks: usize,
 }
 
 impl CopyTable {
@@ -141,6 +145,8 @@ impl CopyTable {
         Self {
             backward_references: self_references(&schema).filter(|_| copied == CopiedRange::Nothing),
             restarts: 0,
+            old_rows: ExistingRowsAction::None,
+            held_chunks: 0,
             id,
             schema,
             layout,
@@ -151,6 +157,33 @@ impl CopyTable {
             retries: 0,
             was_too_large: false,
         }
+    }
+
+    #[must_use]
+    pub fn with_old_rows(self, old_rows: ExistingRowsAction) -> Self {
+        Self { old_rows, ..self }
+    }
+
+    pub fn old_rows(&self) -> ExistingRowsAction {
+        self.old_rows
+    }
+
+    /// Records that the oldest chunk of a resynchronization has been sent completely.
+    pub fn complete_chunk(&mut self) {
+        self.held_chunks = self.held_chunks.saturating_sub(1);
+    }
+
+    /// Forgets the chunks after `cursor`, which a resynchronization could not use.
+    pub fn rewind(&mut self, cursor: Option<Key>) {
+        self.copied = cursor.map_or(CopiedRange::Nothing, CopiedRange::UpTo);
+        self.held_chunks = 0;
+        self.size = self.size.halved();
+        self.discard();
+    }
+
+    /// Whether a range of the table has yet to be read.
+    pub fn has_unread_rows(&self) -> bool {
+        self.copied != CopiedRange::All
     }
 
     pub fn schema(&self) -> &TableSchema {
@@ -168,7 +201,7 @@ impl CopyTable {
 
     /// The whole table is on the target.
     pub fn is_done(&self) -> bool {
-        self.copied == CopiedRange::All
+        self.copied == CopiedRange::All && self.held_chunks == 0
     }
 
     pub fn is_open(&self) -> bool {
@@ -189,6 +222,7 @@ impl CopyTable {
     /// Resets the copy progress, so that the table is copied again. Returns false if the restart limit is exceeded.
     pub fn restart(&mut self) -> bool {
         self.restarts += 1;
+        self.held_chunks = 0;
         (self.copied, self.backward_references) = (CopiedRange::Nothing, self_references(&self.schema));
         self.mark_unusable(DiscardReason::Cascaded);
         self.restarts <= RESTARTS_MAX
@@ -379,6 +413,14 @@ impl CopyTable {
         if self.is_done() {
             return Ok(Some(change));
         }
+        if self.old_rows.receives_all_changes() {
+            self.route_by_key(change.clone(), order)?;
+            return Ok(Some(change));
+        }
+        self.route_by_key(change, order)
+    }
+
+    fn route_by_key(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         if self.schema.key.is_none() {
             self.queue(change);
             return Ok(None);
@@ -403,7 +445,7 @@ impl CopyTable {
             }
             Change::Update { table, before, after } => Ok(self.route_update(table, before, after, order)?),
             Change::Partial { table, before, after } => self.route_partial(table, before, after, order),
-            Change::Cascade(change) => self.route(*change, order),
+            Change::Cascade(change) => self.route_by_key(*change, order),
         }
     }
 
@@ -569,6 +611,7 @@ impl CopyTable {
         }
         self.copied = open.high.map_or(CopiedRange::All, CopiedRange::UpTo);
         self.retries = 0;
+        self.held_chunks += usize::from(self.old_rows == ExistingRowsAction::Compared);
         let last = chunks.last().filter(|chunk| chunk.is_last);
         let moved = last.and_then(|last| self.updated_counter(last, next_number?));
         let definition = moved.map(|table| Item::Table { id: self.id, table });

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
@@ -56,7 +57,13 @@ impl Entry {
     /// Restarts the copy. If a fully copied table would have to be emptied, a staging table is used instead, so that readers
     /// never see it incomplete.
     fn schedule_recopy(&mut self, old_rows: ExistingRowsAction) {
-        self.table.state.is_staged |= old_rows.needs_clearing() && self.is_complete();
+        let is_visible = self.is_complete() || self.copy.as_ref().is_some_and(CopyRow::is_compared);
+        self.table.state.is_staged |= old_rows.needs_clearing() && is_visible;
+        // A staging table is not visible, and is created again.
+        let old_rows = match old_rows {
+            ExistingRowsAction::Compared | ExistingRowsAction::Emptied if self.table.state.is_staged => ExistingRowsAction::Dropped,
+            old_rows => old_rows,
+        };
         let old = self
             .copy
             .take()
@@ -65,6 +72,7 @@ impl Entry {
             cursor: None,
             rows: 0,
             is_done: false,
+            resync: ResyncCounts::default(),
             lacks_indexes: old.lacks_indexes && old_rows != ExistingRowsAction::Dropped,
             old_rows: if old.old_rows == ExistingRowsAction::Dropped {
                 ExistingRowsAction::Dropped
@@ -177,6 +185,13 @@ impl DdlOutcome {
         }
     }
 
+    /// Records that a table gets its missing indexes after its last chunk.
+    pub fn defer_indexes(&mut self, name: &TableName) {
+        if let Some(row) = self.entry_mut(name).and_then(|entry| entry.copy.as_mut()) {
+            row.lacks_indexes = true;
+        }
+    }
+
     /// Adds or replaces a table that was looked up on the source, and starts its copy.
     pub fn replace(&mut self, by: &Replacement, old_rows: ExistingRowsAction) {
         let name = &by.table.name;
@@ -185,6 +200,7 @@ impl DdlOutcome {
         self.put(TableSchema {
             state: TableState {
                 plain_columns: by.table.state.plain_columns.clone(),
+                foreign_indexes: by.table.state.foreign_indexes.clone(),
                 ..state.clone().unwrap_or_default()
             },
             ..by.table.clone()
@@ -339,7 +355,7 @@ impl DdlOutcome {
     }
 
     /// Restarts the copy of child tables that already have rows on the target while a parent's copy is unfinished. The target can
-    /// reproduce an unlogged cascade only from a complete parent, so a child must be empty until its parents are copied
+    /// reproduce an unlogged cascade only from a complete parent, so a child must be compared after its parents
     /// (docs/algorithms/copy.md#cascades).
     fn recopy_children(&mut self, progress: &Progress) {
         let is_unfinished = |outcome: &Self, name: &TableName| match outcome.entry(name) {
@@ -365,7 +381,7 @@ impl DdlOutcome {
                 entry.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some()) && has_unfinished_parent(&entry.table)
             };
             if let Some(at) = self.entries.iter().position(is_due) {
-                self.entries[at].schedule_recopy(ExistingRowsAction::Emptied);
+                self.entries[at].schedule_recopy(ExistingRowsAction::Compared);
                 continue;
             }
             let restarted: Vec<&TableName> = self

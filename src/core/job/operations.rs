@@ -7,6 +7,7 @@
 use itertools::Itertools;
 use serde_json::{Map, Value};
 
+use crate::core::scope::job_scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
@@ -159,15 +160,32 @@ pub fn edit(
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
-/// Requests a resync of `tables` by writing a new version. Fails while concurrent versions differ in what they replicate.
+/// Requests a resync of `tables`, or of all tables if there are none, by writing a new version. Also restarts a job that has failed or
+/// completed. Fails while concurrent versions differ in what they replicate.
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
-    let (record, mut spec) = resolved_spec(record)?;
+    let (mut record, mut spec) = resolved_spec(record)?;
     let version = record.version() + 1;
+    let causes: Vec<ErrorCode> = record.holds.values().filter_map(|hold| Some(hold.cause.as_ref()?.error.code)).collect();
+    let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
+    if tables.is_empty() {
+        requests.push((ALL_TABLES.into(), version));
+        // These errors concern the target's rows, so the job can apply the rest of the log once it tolerates stale rows.
+        if !causes.iter().all(|code| matches!(code, ErrorCode::RowConflict | ErrorCode::StatementRefused)) {
+            requests.push((NEW_POSITION.into(), version));
+        }
+        if causes.contains(&ErrorCode::ProgressLost) {
+            requests.push((LOST_PROGRESS.into(), record.claim.as_ref().map_or(0, |claim| claim.epoch.0)));
+        }
+    }
     if let Some(fields) = spec.as_object_mut() {
         let orders = fields.entry(RESYNCS).or_insert_with(|| Value::Object(Map::new()));
         if let Some(orders) = orders.as_object_mut() {
-            orders.extend(tables.iter().map(|table| (table.to_string(), version.into())));
+            orders.extend(requests.into_iter().map(|(key, value)| (key, value.into())));
         }
+    }
+    // A restart would approve a schema change that waits for an operator, unless the job now continues after that change.
+    if !causes.is_empty() && (tables.is_empty() || !causes.contains(&ErrorCode::DdlPaused)) {
+        record = restart(&record, actor)?;
     }
     Ok(replace(record, spec, actor, "resync", &tables.iter().join(", ")))
 }
@@ -338,13 +356,14 @@ pub fn restart(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Opera
 pub fn skip(record: &JobRecord, gtid: &TransactionId, reason: &str, actor: &mut Actor) -> Result<WriteResult, OperationError> {
     let mut record = require_live(record)?;
     let text = gtid.to_string();
-    if record.skips.contains_key(&text) {
+    if record.current_skips().contains_key(&text) {
         return Ok(WriteResult::Unchanged);
     }
     let order = Skip {
         at: actor.at.clone(),
         author: actor.author.clone(),
         reason: reason.chars().take(REASON_CHARS_MAX).collect(),
+        resync: record.last_full_resync(),
         extra: Extra::default(),
     };
     let note = format!("{text}, {}", order.reason);

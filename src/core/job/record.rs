@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::default_value::is_default;
 use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
@@ -386,6 +387,19 @@ impl JobRecord {
     /// The version that operators see; 0 if the job is purged.
     pub fn version(&self) -> u64 {
         self.newest_spec().map_or(0, |(_, entry)| entry.version)
+    }
+
+    /// Returns the version that last requested a resync of all tables, or 0.
+    pub fn last_full_resync(&self) -> u64 {
+        let requests = self.spec.values().filter_map(|entry| entry.spec["resyncs"][ALL_TABLES].as_u64());
+        requests.max().unwrap_or(0)
+    }
+
+    /// Returns the requests to skip a transaction that are still valid.
+    pub fn current_skips(&self) -> Skips {
+        let mut skips = self.skips.clone();
+        skips.retain(|_, skip| skip.resync >= self.last_full_resync());
+        skips
     }
 }
 

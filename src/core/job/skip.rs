@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::core::default_value::is_default;
 use crate::core::job::record::{Extra, canonical_json};
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
@@ -26,6 +27,10 @@ pub struct Skip {
     /// Name of the peer that received the request.
     pub author: String,
     pub reason: String,
+    /// The version of the job's last `peer resync` of all tables at that time. The next one cancels this request, because a source that
+    /// was reset gives the same GTID to another transaction.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resync: u64,
     #[serde(flatten)]
     pub extra: Extra,
 }

@@ -66,6 +66,26 @@ impl JobSpec {
         JobScope::new(self.tables.clone(), self.selection.clone(), self.resyncs.clone())
     }
 
+    /// Returns this job as it starts again on a target that has its tables, but has lost its progress.
+    pub fn for_recovery(&self) -> Self {
+        let mut spec = self.with_copy();
+        if let SinkSpec::Mysql(sink) = &mut spec.sink.kind
+            && sink.existing_table != ExistingTable::Merge
+        {
+            sink.existing_table = ExistingTable::Sync;
+        }
+        spec
+    }
+
+    /// Returns this job with a `start` that copies the tables.
+    pub fn with_copy(&self) -> Self {
+        let mut spec = self.clone();
+        if spec.source.start != StartPoint::SnapshotOnly {
+            spec.source.start = StartPoint::Snapshot;
+        }
+        spec
+    }
+
     #[must_use]
     pub fn with_scope(&self, scope: &JobScope) -> Self {
         Self {
@@ -214,8 +234,10 @@ choice! {
         Truncate = "truncate",
         /// The table is dropped and recreated with the source's definition.
         Drop = "drop",
-        /// Existing rows are kept, unless a source row has the same key.
+        /// Like `Sync`, but rows that the source does not have are kept.
         Merge = "merge",
+        /// The table is made equal to the source in place, and only the rows that differ are sent.
+        Sync = "sync",
     }
 }
 

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::RowByRow;
 use crate::core::apply::writer_limit::WriterLimit;
@@ -32,12 +33,15 @@ pub enum SinkPhase {
 pub struct TableProgress {
     pub schema: String,
     pub table: String,
-    /// `waiting`, `copying`, `indexing` (all rows are copied and indexes are being built) or `done`.
+    /// `waiting`, `copying`, `resyncing`, `indexing` (all rows are copied and indexes are being built) or `done`.
     pub state: String,
-    /// Rows on the target.
+    /// Rows copied or compared.
     pub rows: u64,
     /// The source's estimate of rows; `None` if it is not known.
     pub rows_estimate: Option<u64>,
+    /// What the last resynchronization has found; `None` if the table was copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resync: Option<ResyncCounts>,
 }
 
 impl TableProgress {

@@ -37,6 +37,10 @@ pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) ->
     }
     let mut after = before.clone();
     outcome.finish(before).apply(&mut after);
+    // Records cannot be compared with the source, so a child table is published again instead.
+    for row in after.copy.iter_mut().filter(|row| row.is_compared()) {
+        row.old_rows = old_rows(table_of(before, &row.table));
+    }
     if !ddl.has_rows() {
         after.executed.add(&ddl.gtid);
         after.fingerprint.record(&ddl.gtid, ddl.commit_us);

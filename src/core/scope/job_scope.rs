@@ -13,6 +13,25 @@ use crate::core::scope::selector::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 
+/// The key in `resyncs` of the request for all tables. No table has this name, or one of the next two.
+pub const ALL_TABLES: &str = "*";
+
+/// The key in `resyncs` of the last request for all tables that also gave up the job's position.
+pub const NEW_POSITION: &str = "*position";
+
+/// The key in `resyncs` of the last request that was made after the target had lost the job's progress. Its value is the epoch at that
+/// time, not a version, so that the request does not also cover a later loss.
+pub const LOST_PROGRESS: &str = "*progress";
+
+/// Whether a job may leave its position for the source's current one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestartPermission {
+    Never,
+    /// If the source cannot continue from the job's position.
+    IfBroken,
+    Now,
+}
+
 /// The tables that a job selects, how each is mapped to the target, and the resyncs requested for each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobScope {
@@ -96,8 +115,22 @@ impl JobScope {
 
     /// Whether `next` has a newer resync request for the table than this scope has.
     fn is_older(&self, next: &Self, table: &TableName) -> bool {
-        let name = table.to_string();
-        next.resyncs.get(&name) > self.resyncs.get(&name)
+        self.lacks_request(next, &table.to_string()) || self.lacks_request(next, ALL_TABLES)
+    }
+
+    fn lacks_request(&self, next: &Self, key: &str) -> bool {
+        next.resyncs.get(key) > self.resyncs.get(key)
+    }
+
+    /// Returns what the requests in `next` that the target has not begun allow.
+    pub fn restart_permission(&self, next: &Self) -> RestartPermission {
+        if self.lacks_request(next, NEW_POSITION) {
+            RestartPermission::Now
+        } else if self.lacks_request(next, ALL_TABLES) {
+            RestartPermission::IfBroken
+        } else {
+            RestartPermission::Never
+        }
     }
 
     fn choice(&self, table: &TableName) -> Option<SelectedTable> {

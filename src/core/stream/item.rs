@@ -11,6 +11,7 @@ use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::resync_step::ResyncStep;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
@@ -99,8 +100,9 @@ pub enum Item {
     },
     Txn(TxnPart),
     Chunk(Chunk),
-    /// The copy of this table restarts: the sink empties the table and resets its `copy` row (docs/algorithms/copy.md steps 11,
-    /// 13).
+    /// Takes the place of a chunk if the table is resynchronized.
+    Resync(Box<ResyncStep>),
+    /// The copy of this table restarts. The sink resets its `copy` row, and empties the table unless it is resynchronized.
     Reset {
         table: SchemaId,
     },
@@ -119,6 +121,7 @@ impl Item {
             Self::Table { .. } => "a table",
             Self::Txn(_) => "a transaction",
             Self::Chunk(_) => "a chunk",
+            Self::Resync(_) => "a step of a resynchronization",
             Self::Reset { .. } => "a reset",
             Self::Ddl(_) => "a schema change",
             Self::Scope(_) => "a change of the job's tables",

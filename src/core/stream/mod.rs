@@ -12,6 +12,7 @@ pub mod position;
 pub mod progress;
 pub mod progress_edit;
 pub mod reader_event;
+pub mod resync_step;
 pub(crate) mod retention;
 pub mod schema_change;
 pub(crate) mod scope_change;

@@ -11,6 +11,7 @@ use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 
@@ -101,6 +102,8 @@ pub struct CopyRow {
     /// What happens to the rows that the target table already had.
     #[serde(default, skip_serializing_if = "ExistingRowsAction::is_none")]
     pub old_rows: ExistingRowsAction,
+    #[serde(default, skip_serializing_if = "ResyncCounts::is_zero")]
+    pub resync: ResyncCounts,
 }
 
 impl CopyRow {
@@ -114,11 +117,22 @@ impl CopyRow {
             lacks_indexes: false,
             since: TransactionSet::default(),
             old_rows: ExistingRowsAction::None,
+            resync: ResyncCounts::default(),
         }
+    }
+
+    /// Whether the table's last or current copy is a resynchronization in place.
+    pub fn is_compared(&self) -> bool {
+        self.old_rows == ExistingRowsAction::Compared
+    }
+
+    /// Whether the target table may have stale rows, because its resynchronization has not ended.
+    pub fn is_resyncing(&self) -> bool {
+        self.is_compared() && !self.is_done
     }
 }
 
-/// What happens to the rows that the target table had before its copy started. Irrelevant once the table is fully copied.
+/// What happens to the rows that the target table had before its copy started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExistingRowsAction {
@@ -129,8 +143,9 @@ pub enum ExistingRowsAction {
     Emptied,
     /// The table or its staging table is created from the source's definition before its first chunk.
     Dropped,
-    /// The old rows are kept, except those that a copied row with the same key replaces.
-    Merged,
+    /// The old rows are compared with the source's, and only differences are written (docs/algorithms/resync.md).
+    #[serde(alias = "merged")]
+    Compared,
     /// Consumers have already received the rows, and a chunk cannot retract them. The source therefore sends every change,
     /// including changes to rows that have not been recopied yet.
     Published,
@@ -141,9 +156,9 @@ impl ExistingRowsAction {
         *self == Self::None
     }
 
-    /// Whether the old rows are still present while chunks are written.
-    pub fn are_present(self) -> bool {
-        self == Self::Merged
+    /// Whether the source sends every change, including changes to rows that have not been copied yet.
+    pub fn receives_all_changes(self) -> bool {
+        matches!(self, Self::Compared | Self::Published)
     }
 
     /// Whether the table must be emptied or recreated before its first chunk.

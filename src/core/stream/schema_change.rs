@@ -190,6 +190,8 @@ impl Ddl {
     pub fn needs_indexes(&self, copy: &CopyRow) -> bool {
         let table = &copy.table;
         self.steps.iter().any(|step| match step {
+            // Stale rows may still violate the unique keys.
+            _ if copy.is_resyncing() => false,
             DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { .. } | DdlStep::Recopy { .. } => {
                 copy.is_done && step.tables().contains(&table)
             }

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::stream::catalog::Catalog;
+use crate::core::stream::fingerprint::Fingerprint;
+use crate::core::stream::position::Position;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::schema_change::Replacement;
@@ -78,6 +81,18 @@ pub struct ScopeChange {
     /// Default collations of the schemas that the new rules can match, as the source has them now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub collations: BTreeMap<String, String>,
+    /// Set if the job gives up its position. `copied` then has all tables, as they are defined at the new position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<NewPosition>,
+}
+
+/// Where a job continues after a break in its source's history (docs/algorithms/resync.md#restart). See `Progress` for the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewPosition {
+    pub executed: Position,
+    pub fingerprint: Fingerprint,
+    pub source_uuid: String,
+    pub catalog: Catalog,
 }
 
 impl ScopeChange {
@@ -88,6 +103,16 @@ impl ScopeChange {
 
     /// Returns the progress after the change is committed. `copy` has one row for each table to be copied, in the same order.
     pub fn progress_after(&self, mut progress: Progress, copy: Vec<CopyRow>) -> Progress {
+        if let Some(restart) = self.restart.clone() {
+            progress = Progress {
+                seq: progress.seq,
+                executed: restart.executed,
+                fingerprint: restart.fingerprint,
+                source_uuid: restart.source_uuid,
+                catalog: restart.catalog,
+                ..Progress::default()
+            };
+        }
         progress.tables.retain(|table| !self.leaving.contains(&table.name));
         progress.copy.retain(|row| !self.leaving.contains(&row.table));
         for (by, row) in self.copied.iter().zip(copy) {
@@ -217,7 +242,7 @@ mod tests {
             since: TransactionSet::default(),
             rows_estimate: None,
         };
-        let change = ScopeChange {
+        let change = ScopeChange { restart: None,
             scope: scope(&["b", "c", "d"], &[]),
             leaving: vec![name("a")],
             copied: vec![by("d"), by("b")],

@@ -53,24 +53,10 @@ pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     }
 }
 
-/// Whether two types are equal, or may be one SQL type as MySQL and MariaDB store it.
-fn is_same_type(wanted: &ColumnKind, found: &ColumnKind) -> bool {
-    wanted == found
-        || is_vector_pair(wanted, found)
-        || matches!((wanted, found), (ColumnKind::Json, ColumnKind::Text { length_bytes: 4 }))
-}
-
 /// MariaDB stores a VECTOR as a VARBINARY. Both servers reject a value that is too long or is not a vector.
 fn is_vector_pair(wanted: &ColumnKind, found: &ColumnKind) -> bool {
     use ColumnKind::{VarBinary, Vector};
     matches!((wanted, found), (Vector, VarBinary { .. }) | (VarBinary { .. }, Vector))
-}
-
-/// Whether the target table has extra columns or different column types, although it can store every source row.
-pub(crate) fn is_wider(wanted: &[Column], found: &[Column]) -> bool {
-    let is_other =
-        |(one, other): (&Column, &Column)| !is_same_type(&one.kind, &other.kind) || one.is_nullable != other.is_nullable;
-    wanted.len() != found.len() || wanted.iter().zip(found).any(is_other)
 }
 
 /// Returns the differences that make the table unusable; empty if it is compatible. `wanted` are the columns that the target
@@ -115,7 +101,7 @@ pub(crate) fn key_difference(wanted: &TableSchema, found: &TableDefinition) -> O
     (!is_same).then(|| format!("no unique key `{name}` of {}", columns.join(", ")))
 }
 
-fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
+pub(crate) fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
     let name = &wanted.name;
     if let (ColumnKind::Text { .. }, ColumnKind::Json) = (&wanted.kind, &found.kind) {
         return Some(format!(

@@ -15,7 +15,7 @@ use crate::core::schema::{TableDefinition, Unsupported};
 use crate::core::sql::name::{has_name, is_same_name};
 use crate::core::stable_hash::hash64;
 use crate::core::table::reshape;
-use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableMap {
@@ -80,6 +80,28 @@ impl TableSchema {
     /// Whether the target keeps rows that the source deletes.
     pub fn is_archive(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
+    }
+
+    /// Whether the target may have rows that the source has removed, and was told to keep them.
+    pub fn keeps_deleted_rows(&self) -> bool {
+        self.is_archive() || self.state.keeps_rows
+    }
+
+    /// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
+    pub fn server_sorted_columns(&self) -> impl Iterator<Item = &Column> {
+        use ColumnKind as K;
+        let columns = self.key.iter().flat_map(|key| &key.columns).map(|at| &self.columns[*at]);
+        columns.filter(|column| {
+            let is_number = matches!(
+                column.kind,
+                K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. }
+            );
+            let is_temporal = matches!(
+                column.kind,
+                K::Year | K::Date | K::Time { .. } | K::DateTime { .. } | K::Timestamp { .. }
+            );
+            !is_number && !is_temporal
+        })
     }
 
     /// Returns the source names of the generated columns that are ordinary columns on the target.

@@ -89,6 +89,13 @@ pub struct TableState {
     /// the live table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_staged: bool,
+    /// Whether the table may have rows that the source lacks and that must stay, after a skipped `TRUNCATE` or with
+    /// `existing_table = "merge"`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rows: bool,
+    /// The indexes that only the target has, and that its staging table must therefore get too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_indexes: Vec<String>,
     /// The generated columns that the target stores as ordinary columns, because it is not known to compute the same values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_columns: Vec<String>,

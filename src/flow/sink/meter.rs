@@ -535,6 +535,7 @@ fn table(row: &CopyRow) -> TableProgress {
     let state = match (row.is_done, row.rows) {
         (true, _) if row.lacks_indexes => "indexing",
         (true, _) => "done",
+        (false, _) if row.is_compared() => "resyncing",
         (false, 0) => "waiting",
         (false, _) => "copying",
     };
@@ -544,6 +545,7 @@ fn table(row: &CopyRow) -> TableProgress {
         state: state.into(),
         rows: row.rows,
         rows_estimate: row.rows_estimate,
+        resync: row.is_compared().then_some(row.resync),
     }
 }
 

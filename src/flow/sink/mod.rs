@@ -31,6 +31,7 @@ use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
+use crate::core::stream::resync_step::ResyncAnswer;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
@@ -188,6 +189,7 @@ pub struct SinkReporter {
     applied: watch::Sender<u64>,
     minimal: watch::Sender<Vec<SchemaId>>,
     resumption: watch::Sender<Option<Resumption>>,
+    answers: watch::Sender<Vec<ResyncAnswer>>,
 }
 
 /// The feedback that a [`SinkReporter`] collects for the source.
@@ -198,6 +200,8 @@ pub struct SinkFeedback {
     /// Tables for which minimal row images are sufficient.
     pub minimal: watch::Receiver<Vec<SchemaId>>,
     pub resumption: watch::Receiver<Option<Resumption>>,
+    /// See `flow::answer_queue`.
+    pub answers: watch::Sender<Vec<ResyncAnswer>>,
 }
 
 impl SinkReporter {
@@ -207,11 +211,13 @@ impl SinkReporter {
             applied: watch::Sender::default(),
             minimal: watch::Sender::default(),
             resumption: watch::Sender::default(),
+            answers: watch::Sender::default(),
         };
         let feedback = SinkFeedback {
             consumed: reporter.applied.subscribe(),
             minimal: reporter.minimal.subscribe(),
             resumption: reporter.resumption.subscribe(),
+            answers: reporter.answers.clone(),
         };
         (reporter, feedback)
     }
@@ -220,6 +226,10 @@ impl SinkReporter {
     /// [`StreamEnd::SchemaChanged`].
     pub fn resume(&self, resumption: Resumption) {
         self.resumption.send_replace(Some(resumption));
+    }
+
+    pub fn answer(&self, answer: ResyncAnswer) {
+        self.answers.send_modify(|answers| answers.push(answer));
     }
 
     pub fn meter(&self) -> &SinkMeter {

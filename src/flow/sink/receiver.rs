@@ -18,6 +18,8 @@ use crate::core::link::window::GrantWindow;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress_edit::Resumption;
+use crate::flow::answer_queue::take_all;
+use crate::core::stream::resync_step::ResyncAnswer;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteSender;
@@ -209,6 +211,14 @@ async fn send_minimal(acks: &mut FrameSender, minimal: &mut watch::Receiver<Vec<
     Ok(acks.send(&SinkToSource::MinimalImages { tables }).await?)
 }
 
+async fn send_answers(acks: &mut FrameSender, answers: &watch::Sender<Vec<ResyncAnswer>>) -> Result<(), FlowError> {
+    for ResyncAnswer { chunk, marked } in take_all(answers) {
+        let marked = marked.into();
+        acks.send(&SinkToSource::Compared { chunk, marked }).await?;
+    }
+    Ok(())
+}
+
 /// A schema change can renumber tables, so the updated list of tables with minimal images must reach the source before the stream
 /// resumes.
 async fn send_resumption(
@@ -239,7 +249,10 @@ async fn acknowledge(
         mut consumed,
         mut minimal,
         mut resumption,
+        answers,
     } = feedback;
+    let mut answered = answers.subscribe();
+    answered.mark_changed();
     let at_once = ACK_BYTES.min(window.bytes / 4);
     let mut granted = 0;
     let mut durable_seq = 0;
@@ -272,6 +285,10 @@ async fn acknowledge(
                 }
                 continue;
             }
+            Ok(()) = answered.changed() => {
+                send_answers(acks, &answers).await?;
+                continue;
+            }
             Ok(()) = minimal.changed() => {
                 send_minimal(acks, &mut minimal).await?;
                 continue;
@@ -286,6 +303,7 @@ async fn acknowledge(
             tokio::select! {
                 changed = consumed.changed() => changed.map_err(is_applier_gone)?,
                 Ok(()) = resumption.changed() => send_resumption(acks, &mut minimal, &mut resumption).await?,
+                Ok(()) = answered.changed() => send_answers(acks, &answers).await?,
                 () = tokio::time::sleep_until(due) => break,
             }
         }

@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn copy_progress_sums_the_tables() {
-        let table = |state: &str, rows| TableProgress {
+        let table = |state: &str, rows| TableProgress { resync: None,
             schema: "shop".into(),
             table: state.into(),
             state: state.into(),

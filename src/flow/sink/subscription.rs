@@ -61,6 +61,7 @@ pub(crate) async fn run<S: Sink>(
     let next_scope = Some(scope.clone()).filter(|next| *next != present);
     let spec = match &next_scope {
         Some(_) => Arc::new(asked.with_scope(&present)),
+        None if sink.progress().is_fresh() && args.may_recover() => Arc::new(asked.for_recovery()),
         None => asked,
     };
     let opening = open(args, &spec, next_scope, sink, peer, src_epoch, window_bytes);

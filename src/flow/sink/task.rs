@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::core::scope::job_scope::LOST_PROGRESS;
 use crate::core::check::circular::PrecedingJobs;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -131,6 +132,14 @@ pub struct SinkArgs {
     pub live: watch::Receiver<Arc<JobSpec>>,
 }
 
+impl SinkArgs {
+    /// Whether an operator has asked to resynchronize the job after its target had lost the progress, and no owner has run since.
+    pub(super) fn may_recover(&self) -> bool {
+        let asked_at = self.spec.resyncs.get(LOST_PROGRESS);
+        asked_at.is_some_and(|epoch| self.request.epoch_seen <= Epoch(*epoch))
+    }
+}
+
 /// Runs until `stop`, or until an error that a different source cannot fix. On `stop`, it completes the commit in progress,
 /// releases the fence and returns `Ok`. `target` holds the sink settings of `args.spec`, in the type specific to this kind of
 /// sink.
@@ -203,7 +212,7 @@ async fn run_as_owner<S: Sink>(
         let epoch = sink.epoch();
         let seq = sink.progress().seq;
         if sink.progress().is_fresh()
-            && let Some(applied) = meter.committed_position().or(args.committed_before.clone())
+            && let Some(applied) = (meter.committed_position()).or(args.committed_before.clone().filter(|_| !args.may_recover()))
         {
             drop(sink.release().await);
             return Err(lost_progress(&applied).into());
@@ -362,6 +371,8 @@ async fn follow_sources<S: Sink>(
                 continue;
             }
             SubscriptionEnd::SchemaChanged => {
+                // The position may have been replaced.
+                meter.acquired(sink.epoch(), sink.progress());
                 info!(job = %args.request.job, peer = %peer.name, "schema changed, resubscribing");
                 continue;
             }

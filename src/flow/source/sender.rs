@@ -20,6 +20,7 @@ use crate::core::job::status::{DurablePosition, ErrorReport, PreparedWait, SentT
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress_edit::Resumption;
+use crate::core::stream::resync_step::ResyncAnswer;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
@@ -130,7 +131,12 @@ pub struct SinkRequests {
     pub next_scope: watch::Sender<Option<Box<JobScope>>>,
     /// The sink's answer to the latest schema change.
     pub resumption: watch::Sender<Option<Resumption>>,
+    /// The sink's answers to the steps of a resynchronization (`flow::answer_queue`).
+    pub answers: watch::Sender<Vec<ResyncAnswer>>,
 }
+
+/// Maximum bytes of answers that wait for the end of a transaction. A sink that follows the protocol stays far below this.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// Reads and handles the sink's messages until the stream ends.
 async fn read_acks(
@@ -158,6 +164,14 @@ async fn read_acks(
             }
             SinkToSource::Resume(resumption) => {
                 requests.resumption.send_replace(Some(resumption.into_inner()));
+            }
+            SinkToSource::Compared { chunk, marked } => {
+                let queued: usize = requests.answers.borrow().iter().map(|answer| answer.marked.len() + 64).sum();
+                if queued > ANSWER_BYTES_MAX {
+                    return Err(FlowError::out_of_order("more answers than questions", "one answer for each step"));
+                }
+                let marked = marked.into();
+                requests.answers.send_modify(|answers| answers.push(ResyncAnswer { chunk, marked }));
             }
             SinkToSource::Scope(scope) => {
                 requests.next_scope.send_replace(Some(Box::new(scope.into_inner())));

@@ -262,29 +262,6 @@ impl Flavor {
         }
         columns
     }
-
-    /// Names the order in which this server sorts a key column. Two columns are known to sort alike only if the names are equal.
-    pub(crate) fn sort_order(self, data_type: &str, collation: Option<&str>) -> String {
-        const IN_BOTH_FAMILIES: [&str; 8] = [
-            "ascii_bin",
-            "ascii_general_ci",
-            "latin1_bin",
-            "latin1_swedish_ci",
-            "utf8mb3_bin",
-            "utf8mb3_general_ci",
-            "utf8mb4_bin",
-            "utf8mb4_general_ci",
-        ];
-        match (data_type, collation) {
-            ("binary" | "varbinary" | "inet4" | "inet6", _) => "bytes".to_owned(),
-            // Key ranges compare these by number, whatever the collation of their labels.
-            ("enum" | "set", _) => "numbers".to_owned(),
-            (_, Some(collation)) if IN_BOTH_FAMILIES.contains(&collation) => collation.to_owned(),
-            (_, Some(collation)) => format!("{collation} of {:?}", self.server.family),
-            // This includes MariaDB's UUID, whose order has changed between versions.
-            (_, None) => format!("{data_type} of {self}"),
-        }
-    }
 }
 
 /// The binary log.

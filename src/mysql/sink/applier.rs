@@ -14,6 +14,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use crate::core::stream::resync_step::{ResyncStep, StepContent};
+use crate::mysql::sink::resync::comparer::Comparer;
 use crate::core::apply::group::{Group, Grouper};
 use crate::core::ddl::policy::DdlAction;
 use crate::core::ddl::takeover::ApprovalReason;
@@ -59,6 +61,7 @@ pub(crate) struct Applier<'a> {
     /// Flow-control credit not yet returned for items that were received but are neither applied nor in flight.
     credit: u64,
     maintenance: Maintenance,
+    comparer: Comparer,
 }
 
 impl<'a> Applier<'a> {
@@ -71,6 +74,7 @@ impl<'a> Applier<'a> {
         target
             .queue_mut()
             .set_limits(&job.limits.apply(), job.limits.in_flight_bytes());
+        job.spec.sink.as_mysql().into_iter().for_each(|sink| target.tables().set_spec(sink));
         target.committer().set_skips(job.skips.clone());
         target.conflict_state().set_resolve_request(job.resolve_request.clone());
         Self {
@@ -82,6 +86,7 @@ impl<'a> Applier<'a> {
             empty: EmptyTransactions::default(),
             credit: 0,
             maintenance: Maintenance::default(),
+            comparer: Comparer::new(job.spec.sink.endpoint().clone()),
         }
     }
 
@@ -126,15 +131,8 @@ impl<'a> Applier<'a> {
             let is_last = matches!(arrived.item, Item::Scope(_));
             let is_start = matches!(arrived.item, Item::Start { .. });
             self.apply(arrived, &mut items, stop).await?;
-            if is_start
-                && self
-                    .target
-                    .progress()
-                    .tables
-                    .iter()
-                    .any(|table| !table.state.plain_columns.is_empty())
-            {
-                // The source task must send the values of these columns, and learns of them from the next subscription.
+            if is_start && self.differs_from_start() || self.target.conflict_state().stale().is_void() {
+                self.complete_all().await?;
                 return Ok(StreamEnd::SchemaChanged);
             }
             if is_start && self.needs_clearing() {
@@ -147,6 +145,13 @@ impl<'a> Applier<'a> {
                 self.maintain(self.target.queue().is_empty()).await?;
             }
         }
+    }
+
+    /// Whether the source task must send other data than it has begun to, which it learns from the next subscription: the values of
+    /// generated columns, or digests instead of rows.
+    fn differs_from_start(&self) -> bool {
+        let progress = self.target.progress();
+        progress.tables.iter().any(|table| !table.state.plain_columns.is_empty()) || progress.copy.iter().any(CopyRow::is_compared)
     }
 
     fn needs_clearing(&self) -> bool {
@@ -228,6 +233,7 @@ impl<'a> Applier<'a> {
                 };
                 self.start(first, &copy).await?;
             }
+            Item::Resync(step) => self.resync(&step).await?,
             Item::Reset { table } => self.reset(table).await?,
             Item::Ddl(ddl) => self.change_schema(&ddl, stop).await?,
             Item::Scope(change) => self.change_scope(&change).await?,
@@ -256,8 +262,10 @@ impl<'a> Applier<'a> {
             return Err(FlowError::out_of_order(format!("table {}", id.0), "a table of the job"));
         }
         let known = self.target.progress().tables.get(id.0 as usize);
-        // Keep the local `is_staged`, because the source task is not notified when a staging table is swapped in.
-        table.state.is_staged = known.is_some_and(|known| known.state.is_staged);
+        // Keep the local state, because the source task is not notified when a staging table is swapped in.
+        if let Some(known) = known {
+            table.state = known.state.clone();
+        }
         if known == Some(&table) {
             return Ok(());
         }
@@ -303,9 +311,38 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
+    async fn resync(&mut self, step: &ResyncStep) -> Result<(), FlowError> {
+        if self.target.conflict_state().stale().is_void() {
+            return Ok(());
+        }
+        self.commit_empty().await?;
+        if let Some(acknowledged) = &step.acknowledged {
+            self.target.resolver().follow_local_writes(self.job, acknowledged).await?;
+            self.read_local_writes().await?;
+        }
+        self.target.table_manager().prepare_row_events().await?;
+        if let Some(answer) = self.comparer.apply(step, self.target).await? {
+            self.report.answer(answer);
+        }
+        let written = match &step.content {
+            StepContent::Rows { rows, .. } => rows.len() as u64,
+            StepContent::Summary(_) | StepContent::Listing { .. } => 0,
+        };
+        self.report_copy(step.chunk.table);
+        self.report_commit(self.target.progress().seq, &TransactionSet::default(), 0, written, None);
+        Ok(())
+    }
+
     async fn reset(&mut self, id: SchemaId) -> Result<(), FlowError> {
         self.commit_empty().await?;
+        self.target.conflict_state().stale().forget(id);
+        let at = self.target.committer().committed().copy_at(id)?;
+        let was_compared = self.target.progress().copy[at].is_compared();
         let seq = self.target.table_manager().reset(id).await?;
+        if !was_compared && self.target.committer().committed().resyncing(id).is_some() {
+            // The source task learns from the next subscription that it must send digests.
+            self.target.conflict_state().stale().invalidate();
+        }
         self.report_copy(id);
         self.report_commit(seq, &TransactionSet::default(), 0, 0, None);
         Ok(())
@@ -613,7 +650,7 @@ impl<'a> Applier<'a> {
         self.credit += credit;
         self.refresh_policy().await?;
         let ends_staging = chunk.is_last && self.target.committer().committed().table(chunk.table)?.state.is_staged;
-        if !ends_staging && self.target.may_submit_chunk(&chunk, self.empty.group()) {
+        if !ends_staging && self.target.may_submit_chunk(self.empty.group()) {
             let work = Work::Chunk(chunk, self.empty.take());
             return self.submit_work(work).await;
         }
@@ -645,6 +682,7 @@ impl<'a> Applier<'a> {
             let mut edit = ProgressEdit::new(progress);
             let live = table.target_name().clone();
             table.state.is_staged = false;
+            table.state.foreign_indexes.clear();
             edit.tables.set(&progress.tables, Some(at), table);
             self.target.close_spare_connections().await?;
             let owner = self.target.committer().owner();
@@ -673,7 +711,7 @@ impl<'a> Applier<'a> {
         {
             self.grouper.set_table(id, table.on_target().into_owned());
         }
-        self.target.conflict_state().stop_following_local_writes();
+        self.target.conflict_state().forget_tables();
         self.target.table_manager().refresh_tables(changed).await?;
         self.accept_minimal_images();
         Ok(())
@@ -740,7 +778,9 @@ impl<'a> Applier<'a> {
         // copied again gets its indexes after the new copy, unless the index build is already due.
         let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.affects(&row.table);
         self.build_indexes(&is_needed).await?;
+        self.report.meter().set_activity(Some("preparing the tables".into()));
         let seq = self.target.change_scope(change).await?;
+        self.report.meter().set_activity(None);
         self.report
             .meter()
             .started(&TransactionSet::default(), &self.target.progress().copy);
@@ -798,6 +838,7 @@ impl<'a> Applier<'a> {
             mode,
             approval,
             restarts: self.job.restarts,
+            is_paired: self.target.conflict_state().is_paired(),
         };
         let mut run = Box::pin(DdlRun::begin(
             ddl,

@@ -11,7 +11,7 @@ use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
+use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
@@ -145,10 +145,13 @@ impl CommittedProgress {
         Ok(next)
     }
 
-    /// Returns how existing target rows in the range of a chunk are handled.
-    pub(crate) fn old_rows(&self, chunk: &Chunk) -> ExistingRowsAction {
-        self.copy_at(chunk.table)
-            .map_or(ExistingRowsAction::None, |at| self.progress.copy[at].old_rows)
+    /// Returns the table that is being resynchronized into the target table of `id`, if any. With shards, it may be another table.
+    pub(crate) fn resyncing(&self, id: SchemaId) -> Option<SchemaId> {
+        let target = self.table(id).ok()?.target_name();
+        let rows = self.progress.copy.iter().filter(|row| row.is_resyncing());
+        let mut tables = rows.filter_map(|row| self.named(&row.table).ok());
+        let (at, _) = tables.find(|(_, table)| table.target_name() == target)?;
+        Some(SchemaId(u32::try_from(at).ok()?))
     }
 
     /// Returns the index of a table's copy row.
@@ -326,11 +329,6 @@ pub(crate) fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
         cursor: chunk.high.clone().or_else(|| before.cursor.clone()),
         rows: before.rows + chunk.rows.len() as u64,
         is_done: chunk.is_last,
-        old_rows: if chunk.is_last {
-            ExistingRowsAction::None
-        } else {
-            before.old_rows
-        },
         ..before.clone()
     }
 }

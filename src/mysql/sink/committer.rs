@@ -97,6 +97,17 @@ impl Committer {
         Ok(())
     }
 
+    /// Waits for `work`, which runs on another session and may take hours, and sends heartbeats meanwhile.
+    pub(crate) async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            self.keep_alive().await?;
+            if let Ok(done) = tokio::time::timeout(HEARTBEAT_INTERVAL / 4, &mut work).await {
+                return Ok(done);
+            }
+        }
+    }
+
     /// Returns the meta table statements that another connection must run for this commit.
     pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
         let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);

@@ -14,6 +14,7 @@ mod maintenance;
 mod owner;
 pub mod ownership;
 pub mod preflight;
+mod resync;
 pub mod rows;
 mod table_manager;
 pub(crate) mod tables;

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::core::resync::ownership::OtherWriters;
+use crate::mysql::sink::resync::preparation;
 use crate::core::apply::group::Group;
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
@@ -27,6 +29,8 @@ pub(crate) struct PreparedTable {
     pub is_new: bool,
     /// How existing rows are handled.
     pub old_rows: ExistingRowsAction,
+    /// Unique keys must be added after a resynchronization.
+    pub lacks_indexes: bool,
 }
 
 /// Borrowed from `Target` for one operation. Operations that write require that nothing is in flight.
@@ -108,7 +112,7 @@ impl<'a> TableManager<'a> {
             let at = plan.table.0 as usize;
             let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
             Ok(CopyRow {
-                lacks_indexes: prepared[at].is_new && !deferred_indexes(&table.on_target(), plan.rows_estimate).is_empty(),
+                lacks_indexes: prepared[at].lacks_indexes || prepared[at].is_new && !deferred_indexes(&table.on_target(), plan.rows_estimate).is_empty(),
                 old_rows: prepared[at].old_rows,
                 ..CopyRow::started(table.name.clone(), plan.rows_estimate)
             })
@@ -167,11 +171,12 @@ impl<'a> TableManager<'a> {
         } else {
             Content::Any
         };
-        let existing = if content == Content::Empty {
-            self.tables.existing_table()
-        } else {
-            ExistingTable::Empty
+        let existing = match self.tables.existing_table() {
+            existing if content == Content::Empty => existing,
+            ExistingTable::Sync if is_copied => ExistingTable::Sync,
+            _ => ExistingTable::Empty,
         };
+        let writers = shared::classify(source, &others, owner.has_loop_guard());
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
             let found = inspect::definition(owner.control(), &source.on_target().name).await?;
@@ -194,28 +199,58 @@ impl<'a> TableManager<'a> {
             }
             error
         })?;
-        unlocked.map(|()| prepared)
+        unlocked?;
+        if prepared.old_rows != ExistingRowsAction::Compared {
+            return Ok(prepared);
+        }
+        source.state.keeps_rows = self.tables.keeps_rows();
+        self.prepare_resync(None, source, writers).await
     }
 
-    /// Empties a table and resets its copy row in one transaction, so that its copy restarts.
+    /// Returns who else writes to the target table of `table`, which is one of `tables`.
+    pub(crate) async fn writers(&mut self, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
+        shared::writers(self.committer.owner(), tables, table).await
+    }
+
+    /// Prepares an existing table for a resynchronization. `known` is the definition that the job had for it.
+    pub(crate) async fn prepare_resync(
+        &mut self,
+        known: Option<&TableSchema>,
+        table: &mut TableSchema,
+        writers: OtherWriters,
+    ) -> Result<PreparedTable, Error> {
+        let mut session = self.committer.owner().connect_for_schema_change().await?;
+        let preparing = Box::pin(preparation::prepare(&mut session, known, table, writers));
+        let plan = self.committer.with_heartbeats(preparing).await??;
+        self.committer.owner().close_session(session).await?;
+        Ok(PreparedTable {
+            is_new: false,
+            old_rows: plan.old_rows,
+            lacks_indexes: plan.lacks_indexes,
+        })
+    }
+
+    /// Resets a table's copy row, so that its copy restarts. A table that has no other rows than those of this copy is emptied in the
+    /// same transaction. Any other is resynchronized.
     pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
         let (owner, _, progress) = self.committer.split();
-        let meta = owner.meta().clone();
-        let job = owner.job().clone();
-        let source = progress.table(id)?.clone();
-        let other = shared::other_owner(owner.control(), &meta, &job, &progress.get().tables, &source).await?;
-        if let Some(other) = other {
-            return Err(shared::reset_refused(&source, &other));
-        }
+        let writers = shared::writers(owner, &progress.get().tables, progress.table(id)?).await?;
         let mut next = progress.next();
         let at = progress.copy_at(id)?;
-        let row = CopyRow {
+        let mut row = CopyRow {
             cursor: None,
             rows: 0,
             is_done: false,
             ..progress.get().copy[at].clone()
         };
+        if matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown) {
+            row.old_rows = ExistingRowsAction::Compared;
+        }
+        let is_compared = row.is_compared();
         next.copied = Some((at, row));
+        if is_compared {
+            return self.committer.commit(&[], next, 0).await;
+        }
         let written = quote::table(self.tables.get(id)?.sql.name());
         let emptied = match self.committer.write_origin_mark(&next).await {
             Ok(()) => self.committer.session().delete_all(&written).await,
@@ -244,13 +279,17 @@ async fn create_if_missing(
     existing: ExistingTable,
 ) -> Result<PreparedTable, Error> {
     let old_rows = create::old_rows(session, table, existing).await?;
-    if old_rows == ExistingRowsAction::Dropped {
-        return Ok(PreparedTable { is_new: false, old_rows });
+    let prepared = PreparedTable {
+        old_rows,
+        ..PreparedTable::default()
+    };
+    if matches!(old_rows, ExistingRowsAction::Dropped | ExistingRowsAction::Compared) {
+        return Ok(prepared);
     }
     let wanted = if old_rows.is_none() { content } else { Content::Any };
     let is_created = create::ensure(session, table, existing_tables, wanted).await?;
     Ok(PreparedTable {
         is_new: is_created && content == Content::Empty,
-        old_rows,
+        ..prepared
     })
 }

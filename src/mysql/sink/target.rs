@@ -105,7 +105,7 @@ impl Target {
         TableManager::new(&mut self.committer, &mut self.tables)
     }
 
-    pub(super) fn resolver(&mut self) -> ConflictResolver<'_> {
+    pub(crate) fn resolver(&mut self) -> ConflictResolver<'_> {
         ConflictResolver::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
     }
 
@@ -180,11 +180,9 @@ impl Target {
     }
 
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
-    /// failures, or if one of those transactions was skipped or paused the job. Also false for a chunk that replaces old
-    /// rows, because two such chunks would wait for each other's locks.
-    pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
+    /// failures, or if one of those transactions was skipped or paused the job.
+    pub fn may_submit_chunk(&self, before: Option<&Group>) -> bool {
         !self.queue.chunks_are_serial()
-            && !self.committer.committed().old_rows(chunk).are_present()
             && !before.is_some_and(|before| self.committer.committed().has_records_for(&before.added))
     }
 
@@ -308,7 +306,7 @@ impl Sink for Target {
     ) -> Result<StreamEnd, FlowError> {
         let were_needed = self.tables.needs_full_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
-        self.conflicts.stop_following_local_writes();
+        self.conflicts.forget_tables();
         let error = ended.as_ref().err().and_then(FlowError::database_error);
         if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
             doubtful_checks::disable(self.committer.owner(), &check).await?;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use tracing::warn;
 
+use crate::core::ddl::policy::DdlAction;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupLimits, GroupTables, Grouper};
 use crate::core::apply::net_effect::{NetEffect, TableEffect};
@@ -131,6 +133,8 @@ pub struct TargetTables {
     protected: ProtectedSchemas,
     drops_triggers: bool,
     existing_table: ExistingTable,
+    /// Whether the job's settings keep rows that the source lacks (`TableState::keeps_rows`).
+    keeps_rows: bool,
     /// Whether the source task has been told which tables need only minimal images.
     is_minimal_known: bool,
     /// Some images in transit may be minimal.
@@ -152,6 +156,16 @@ impl TargetTables {
     /// Returns how tables that already have rows before their copy are handled.
     pub(crate) fn existing_table(&self) -> ExistingTable {
         self.existing_table
+    }
+
+    pub(crate) fn keeps_rows(&self) -> bool {
+        self.keeps_rows
+    }
+
+    /// Adopts the settings of a stream.
+    pub(crate) fn set_spec(&mut self, spec: &MysqlSink) {
+        self.existing_table = spec.existing_table;
+        self.keeps_rows = spec.existing_table == ExistingTable::Merge || spec.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip;
     }
 
     pub(crate) fn protected(&self) -> &ProtectedSchemas {

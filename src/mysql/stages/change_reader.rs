@@ -77,6 +77,8 @@ mod tests {
     use std::collections::VecDeque;
     use std::net::{Ipv4Addr, SocketAddr};
 
+    use crate::core::resync::held_chunks::HeldChunks;
+
     use tokio::sync::watch;
     use tokio::task::JoinSet;
     use tokio_util::sync::CancellationToken;
@@ -167,6 +169,8 @@ mod tests {
             tasks: ChunkTasks::new(source.clone(), String::new()),
             interleaver,
             projector: Projector::new(source, &[]).unwrap(),
+            held: HeldChunks::default(),
+            answers: watch::Sender::default(),
             minimal: ImageMinimizer::new(&[], watch::Sender::default().subscribe()),
             series: CopySeries::new("list"),
             events: events_in,

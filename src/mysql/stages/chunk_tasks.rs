@@ -101,7 +101,7 @@ impl ChunkTasks {
         let active = copy.tables().filter(|(id, table)| is_active(*id, table)).count();
         let next: Vec<(SchemaId, &CopyTable)> = copy
             .tables()
-            .filter(|(id, table)| !table.is_done() && !is_active(*id, table) && !copy.is_held(*id))
+            .filter(|(id, table)| table.has_unread_rows() && !is_active(*id, table) && !copy.is_held(*id))
             .take(tables_max.saturating_sub(active))
             .collect();
         for (id, table) in next {

@@ -19,6 +19,10 @@ use crate::core::stream::gap::GapDetector;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::copy::table_copy::CopyTable;
+use crate::core::resync::held_chunks::{HeldChunks, ResyncAction};
+use crate::flow::answer_queue::take_all;
+use crate::core::stream::resync_step::{ResyncAnswer, ResyncStep};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteReceiver, ByteSender};
@@ -32,7 +36,7 @@ use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::ddl_item;
 use crate::mysql::stages::ddl_resolution::DdlResolver;
 use crate::mysql::stages::image_minimizer::ImageMinimizer;
-use crate::mysql::stages::interleaver::Interleaver;
+use crate::mysql::stages::interleaver::{Interleaver, bad_row};
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::scope_lookup::ScopeLookup;
 
@@ -52,6 +56,10 @@ pub struct InterleaveArgs {
     pub interleaver: Interleaver,
     /// Maps and filters items for the target.
     pub projector: Projector,
+    /// The chunks that are being compared with the target.
+    pub held: HeldChunks,
+    /// The sink's answers for those chunks. The stage removes the answers that it has read.
+    pub answers: watch::Sender<Vec<ResyncAnswer>>,
     /// Reduces changes to the row images that the sink requested.
     pub minimal: ImageMinimizer,
     pub tasks: ChunkTasks,
@@ -126,6 +134,7 @@ struct InterleaveStage {
 impl InterleaveStage {
     async fn run(mut self) -> Result<Infallible, FlowError> {
         let mut items = Vec::new();
+        let mut answers = self.args.answers.subscribe();
         self.follow_scope(true);
         loop {
             let waits = self.awaits_lookup && self.may_change_scope();
@@ -136,6 +145,9 @@ impl InterleaveStage {
                     for mut event in events.into_item() {
                         self.inspect(&mut event).await?;
                         self.args.interleaver.push(event, &mut items).await?;
+                        if let Some(part) = self.args.interleaver.take_looped_back() {
+                            Box::pin(self.apply_to_held(Item::Txn(part))).await?;
+                        }
                         self.complete(&mut items).await?;
                         // Skip `end_with_scope` and `emit` when they have nothing to do, because their futures are large and most
                         // events need neither.
@@ -149,6 +161,10 @@ impl InterleaveStage {
                         if self.is_over {
                             break;
                         }
+                        if self.args.interleaver.is_at_boundary() && answers.has_changed().unwrap_or(false) {
+                            answers.mark_unchanged();
+                            Box::pin(self.take_answers(&mut items)).await?;
+                        }
                     }
                     self.publish_prepared();
                 }
@@ -158,6 +174,9 @@ impl InterleaveStage {
                     }
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
+                }
+                Ok(()) = answers.changed(), if !self.is_over && self.args.interleaver.is_at_boundary() => {
+                    self.take_answers(&mut items).await?;
                 }
                 Ok(()) = self.args.next_scope.changed(), if !self.is_over => self.follow_scope(false),
                 found = await_lookup(&mut self.lookup), if !self.is_over => {
@@ -300,6 +319,7 @@ impl InterleaveStage {
             tasks,
             copy_held,
             copy_from,
+            held,
             ..
         } = &mut self.args;
         if self.is_over || interleaver.copy().is_done() {
@@ -313,7 +333,7 @@ impl InterleaveStage {
         let is_early = copy_from
             .as_ref()
             .is_some_and(|from| !is_at_or_after(interleaver.position(), from));
-        if is_early || *copy_held.borrow() {
+        if is_early || *copy_held.borrow() || held.is_full() {
             return Ok(());
         }
         tasks.start(interleaver);
@@ -325,9 +345,61 @@ impl InterleaveStage {
             if let Item::Chunk(chunk) = &item {
                 self.args.series.closed(chunk);
             }
-            let projected = self.args.projector.project(item).await?;
-            let outgoing = Outgoing::Item(self.args.minimal.minimize(projected)?);
-            send(&self.args.out, outgoing).await?;
+            let item = match self.apply_to_held(item).await? {
+                Item::Chunk(chunk) if self.args.held.is_compared(chunk.table) => {
+                    let summary = self.args.held.hold(chunk).map_err(bad_row)?;
+                    Box::pin(self.carry_out(summary.into_iter().collect())).await?;
+                    continue;
+                }
+                // A stale row can be corrected only from a full image.
+                item if self.args.held.is_active() => item,
+                item => self.args.minimal.minimize(item)?,
+            };
+            send(&self.args.out, Outgoing::Item(item)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the item as the target receives it, and keeps the held chunks current.
+    async fn apply_to_held(&mut self, item: Item) -> Result<Item, FlowError> {
+        let mut item = self.args.projector.project(item).await?;
+        match &mut item {
+            Item::Txn(part) => self.args.held.apply(&mut part.changes).map_err(bad_row)?,
+            Item::Reset { table } => self.args.held.reset(*table),
+            _ => {}
+        }
+        Ok(item)
+    }
+
+    /// Continues the comparisons that the sink has answered. Call it only between transactions, when all items are emitted.
+    async fn take_answers(&mut self, items: &mut Vec<Item>) -> Result<(), FlowError> {
+        for answer in take_all(&self.args.answers) {
+            let actions = self.args.held.answer(&answer).map_err(bad_row)?;
+            self.carry_out(actions).await?;
+        }
+        self.advance(items)?;
+        self.emit(items).await
+    }
+
+    async fn carry_out(&mut self, actions: Vec<ResyncAction>) -> Result<(), FlowError> {
+        let interleaver = &mut self.args.interleaver;
+        for action in actions {
+            match action {
+                ResyncAction::Send(chunk, content) => {
+                    let step = ResyncStep {
+                        chunk,
+                        acknowledged: interleaver.acknowledged().cloned(),
+                        content,
+                    };
+                    send(&self.args.out, Outgoing::Item(Item::Resync(Box::new(step)))).await?;
+                }
+                ResyncAction::Complete(id) => interleaver.copy_table_mut(id).into_iter().for_each(CopyTable::complete_chunk),
+                ResyncAction::Rewind(id, cursor) => {
+                    if let Some(table) = interleaver.copy_table_mut(id) {
+                        table.rewind(cursor);
+                    }
+                }
+            }
         }
         Ok(())
     }

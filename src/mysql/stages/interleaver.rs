@@ -4,12 +4,11 @@
 //! happens to each change. This module assembles transactions, asks the server for the order of keys, and opens and closes chunks
 //! between transactions. It holds one part of a transaction, and the open chunks, whose size is bounded.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::core::copy::copy_state::CopyState;
 use crate::core::copy::fold::RouteError;
-use crate::core::copy::table_copy::DiscardReason;
+use crate::core::copy::table_copy::{CopyTable, DiscardReason};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::status::PreparedWait;
 use crate::core::row::change::{Change, Key, memory_bytes};
@@ -18,7 +17,7 @@ use crate::core::stream::item::{Item, TxnPart};
 use crate::core::stream::log_details::{LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
+use crate::core::stream::progress::CopyRow;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
@@ -29,7 +28,6 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::mysql::source::chunks::key_oracle::KeyOracle;
 use crate::mysql::stages::chunk_errors;
-use crate::mysql::stages::source_start::schema_id;
 
 #[derive(Debug)]
 struct OpenTxn {
@@ -73,8 +71,8 @@ const PART_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct Interleaver {
     copy: CopyState,
-    /// Tables with [`ExistingRowsAction::Published`]. All changes to these tables are sent, even to keys that have not been copied yet.
-    published: HashSet<SchemaId>,
+    /// Changes to resynchronized tables that are not sent, because they came from the target.
+    looped_back: Option<TxnPart>,
     oracle: KeyOracle,
     /// All transactions that were merged.
     processed: Position,
@@ -103,11 +101,9 @@ struct PreparedXa {
 impl Interleaver {
     /// Creates an interleaver for a stream that begins after `from`; `copy` is the target's copy progress for each table.
     pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
-        let published = copy.iter().filter(|row| row.old_rows == ExistingRowsAction::Published);
-        let id_of = |row: &CopyRow| tables.iter().position(|table| table.name == row.table).map(schema_id);
         Self {
             copy: CopyState::new(tables, copy),
-            published: published.filter_map(id_of).collect(),
+            looped_back: None,
             oracle: KeyOracle::new(source.clone()),
             processed: from,
             position: BinlogPosition::default(),
@@ -173,6 +169,15 @@ impl Interleaver {
         } else {
             &self.position
         }
+    }
+
+    /// Returns the value of `TxnPart::acknowledged` at this point in the stream.
+    pub fn acknowledged(&self) -> Option<&TransactionSet> {
+        self.acknowledged.as_deref()
+    }
+
+    pub fn copy_table_mut(&mut self, id: SchemaId) -> Option<&mut CopyTable> {
+        self.copy.table_mut(id)
     }
 
     pub fn copy(&self) -> &CopyState {
@@ -324,7 +329,7 @@ impl Interleaver {
             if txn.is_begun {
                 return Err(unmarked_large_transaction(&txn.gtid).into());
             }
-            txn.pending.clear();
+            self.divert(txn.gtid.clone(), std::mem::take(&mut txn.pending));
         }
         self.copy.commit(&position);
         txn.gtid.end_at(&position);
@@ -354,7 +359,13 @@ impl Interleaver {
             bytes = memory_bytes(&changes);
         }
         let txn = open_txn(&mut self.txn)?;
-        if txn.is_looped_back || changes.is_empty() {
+        if txn.is_looped_back {
+            let earlier = std::mem::take(&mut txn.pending);
+            let gtid = txn.gtid.clone();
+            self.divert(gtid, earlier.into_iter().chain(changes).collect());
+            return Ok(());
+        }
+        if changes.is_empty() {
             return Ok(());
         }
         if txn.pending_bytes >= PART_BYTES {
@@ -368,16 +379,31 @@ impl Interleaver {
         Ok(())
     }
 
-    /// Emits a reset for each table whose copy was restarted by a cascade, so that the target empties the table. The resets are
-    /// sent before the open transaction, and that transaction's changes to those tables are dropped.
+    /// Takes changes that must not be sent back to the target.
+    fn divert(&mut self, gtid: TransactionId, changes: Vec<Change>) {
+        if !self.copy.is_done() && !changes.is_empty() {
+            self.looped_back = Some(TxnPart::whole(gtid, changes));
+        }
+    }
+
+    /// Returns the changes of the last event that came from the target, while a copy is unfinished. A resynchronization must apply
+    /// them to the rows that it holds.
+    pub fn take_looped_back(&mut self) -> Option<TxnPart> {
+        self.looped_back.take()
+    }
+
+    /// Emits a reset for each table whose copy was restarted. The resets are sent before the open transaction. That transaction's
+    /// changes are dropped if the target empties the table.
     fn reset_restarted(&mut self, changes: &mut Vec<Change>, out: &mut Vec<Item>) -> Result<(), FlowError> {
         for table in self.copy.take_restarted() {
             if open_txn(&mut self.txn)?.is_begun {
                 let table = self.copy.table(table).expect("its copy was restarted").schema().name.clone();
                 return Err(self.cascade_error(&RouteError::Cascade { table }).into());
             }
-            open_txn(&mut self.txn)?.pending.retain(|change| change.table() != table);
-            changes.retain(|change| change.table() != table);
+            if !self.copy.table(table).is_some_and(|table| table.old_rows().receives_all_changes()) {
+                open_txn(&mut self.txn)?.pending.retain(|change| change.table() != table);
+                changes.retain(|change| change.table() != table);
+            }
             out.push(Item::Reset { table });
         }
         Ok(())
@@ -412,9 +438,8 @@ impl Interleaver {
     fn route_each(&mut self, changes: Vec<Change>, places: Vec<RowLocation>) -> Result<(Vec<Change>, Vec<RowLocation>), Error> {
         let mut kept = (Vec::new(), Vec::new());
         for (change, place) in changes.into_iter().zip(places) {
-            let published = self.published.contains(&change.table()).then(|| change.clone());
             let routed = self.route(vec![change])?.pop();
-            kept.extend(published.or(routed).map(|change| (change.detached(), place)));
+            kept.extend(routed.map(|change| (change.detached(), place)));
         }
         Ok(kept)
     }
@@ -517,6 +542,6 @@ fn out_of_order(found: &str) -> FlowError {
     FlowError::out_of_order(found, "begin, changes, commit")
 }
 
-fn bad_row(error: RowError) -> Error {
+pub(super) fn bad_row(error: RowError) -> Error {
     Error::bad_row("a table of the copy", error)
 }

@@ -193,7 +193,7 @@ fn filter_queries<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Res
             }
         }
         Item::Chunk(chunk) => chunk.rows.iter().try_for_each(|row| judge(chunk.table, row))?,
-        Item::Start { .. } | Item::Table { .. } | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {}
+        _ => {}
     }
     Ok(queries)
 }

@@ -142,6 +142,7 @@ impl ScopeLookup {
             leaving: self.concerned.leaving,
             copied,
             collations,
+            restart: None,
         })
     }
 

@@ -12,7 +12,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tracing::info;
 
+use crate::core::error_code::ErrorCode;
+use crate::core::resync::held_chunks::HeldChunks;
+use crate::core::scope::job_scope::RestartPermission;
+use crate::core::stream::item::Item;
+use crate::core::table::schema::TableName;
+use crate::mysql::session::Session;
 use crate::core::check::circular;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::ids::{ClusterId, JobId};
@@ -278,8 +285,10 @@ impl SourceStages<'_> {
             log_coverage::require(&mut session, &self.spec).await?;
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
-        let mut start =
-            source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.watches.tables_read).await?;
+        let Some(mut start) = self.start_or_restart(&mut session, progress).await? else {
+            session.close().await;
+            return std::future::pending().await;
+        };
         source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &*self.guard).await?;
         self.watches.tables_read.send_replace(None);
         session.close().await;
@@ -323,6 +332,33 @@ impl SourceStages<'_> {
             self.watches.view.send_modify(|view| view.is_over = false);
             self.check_changed(&start, &scope, changed).await?;
         }
+    }
+
+    /// Finds where the stream begins. If an operator's `peer resync` gives the job a new position instead, sends that as the only item
+    /// of the stream and returns `None`.
+    async fn start_or_restart(&self, session: &mut Session, progress: Progress) -> Result<Option<Start>, FlowError> {
+        let next = progress.next_scope.clone().unwrap_or_else(|| Box::new(self.spec.scope()));
+        let permission = self.spec.scope().restart_permission(&next);
+        let known: Vec<TableName> = progress.tables.iter().map(|table| table.name.clone()).collect();
+        let tables_read = &self.watches.tables_read;
+        if permission != RestartPermission::Now {
+            match source_start::prepare(session, &self.spec, progress, &self.history, tables_read).await {
+                Err(error) if permission == RestartPermission::IfBroken && is_permanent(&error) => {
+                    info!(task = %self.task, %error, "the source cannot continue from the job's position");
+                }
+                start => return Ok(Some(start?)),
+            }
+        }
+        let spec = self.spec.with_scope(&next);
+        credentials::permit(&spec, Task::Source)?;
+        compile_patterns(&spec.selection).await?;
+        let change = source_start::restart(session, &spec, &known, &self.history, tables_read).await?;
+        tables_read.send_replace(None);
+        self.watches.view.send_modify(|view| view.is_over = true);
+        let outgoing = Outgoing::Item(Item::Scope(Box::new(change)));
+        let bytes = outgoing.wire_bytes();
+        self.out.send(outgoing, bytes).await?;
+        Ok(None)
     }
 
     /// Checks that the job's database secret permits access to the schemas of these tables. The table list cannot be trusted,
@@ -378,6 +414,8 @@ impl SourceStages<'_> {
         let merging = interleave_stage::run(InterleaveArgs {
             interleaver,
             projector: Projector::new(endpoint.clone(), &start.tables)?,
+            held: HeldChunks::new(&start.tables, &start.copy, rand::random()),
+            answers: self.watches.requests.answers.clone(),
             minimal: ImageMinimizer::new(&start.tables, self.minimal.clone()),
             tasks,
             series: CopySeries::new(&self.task),
@@ -432,6 +470,11 @@ impl SourceStages<'_> {
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
         Ok(reader.for_sink(&self.spec.sink))
     }
+}
+
+/// Whether the job could not continue from its position without an operator.
+fn is_permanent(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::HistoryChanged | ErrorCode::SourceFailover | ErrorCode::Unsuitable)
 }
 
 /// Runs the pump, and returns the reader's error together with the queue's sender. Keeping the queue open prevents the merge

@@ -3,12 +3,15 @@
 //!
 //! Used by `source_flow` before its stages start. Reads only.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::core::stream::schema_change::Replacement;
+use crate::core::stream::scope_change::{NewPosition, ScopeChange};
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
 use crate::core::check::guard_context::GuardContext;
@@ -147,6 +150,42 @@ pub(crate) async fn prepare(
     Ok(start)
 }
 
+/// Returns the change of scope with which a job continues from the source's current position, and resynchronizes all tables. `spec`
+/// has the new scope, and `known` are the job's tables so far.
+///
+/// # Errors
+/// Same as `prepare`.
+pub(crate) async fn restart(
+    session: &mut Session,
+    spec: &JobSpec,
+    known: &[TableName],
+    source: &SourceHistory,
+    tables_read: &watch::Sender<Option<DefinitionProgress>>,
+) -> Result<ScopeChange, Error> {
+    let mut start = begin(session, &spec.with_copy(), source, tables_read).await?;
+    let Some(Item::Start { fingerprint, .. }) = start.items.pop() else {
+        unreachable!("the start is the last of the first items");
+    };
+    let replacement = |(table, row): (&TableSchema, CopyRow)| Replacement {
+        table: table.clone(),
+        since: TransactionSet::default(),
+        rows_estimate: row.rows_estimate,
+    };
+    let present: BTreeSet<&TableName> = start.tables.iter().map(|table| &table.name).collect();
+    Ok(ScopeChange {
+        scope: spec.scope(),
+        leaving: known.iter().filter(|name| !present.contains(name)).cloned().collect(),
+        copied: start.tables.iter().zip(start.copy).map(replacement).collect(),
+        collations: BTreeMap::new(),
+        restart: Some(NewPosition {
+            executed: start.position,
+            fingerprint,
+            source_uuid: start.source_uuid,
+            catalog: start.catalog,
+        }),
+    })
+}
+
 /// Fails if another job, possibly in another cluster, would replicate these tables back to this source. Retries for
 /// `STOP_TIMEOUT` first, in case that job is being stopped. A job that takes precedence retries twice as long, so that only one
 /// of two jobs that wait for each other fails.
@@ -244,7 +283,7 @@ fn is_untouched(copy: &[CopyRow]) -> bool {
     !copy.is_empty() && copy.iter().all(is_untouched)
 }
 
-/// Returns a reset for each keyless table that was partly copied, so that the table is emptied and copied again. A table whose
+/// Returns a reset for each keyless table that was partly copied, so that its copy begins again. A table whose
 /// copy has not begun is not reset, because it has no rows from this job but may have rows from other writers.
 fn resets(tables: &[TableSchema], copy: &[CopyRow]) -> Vec<Item> {
     let begun = copy.iter().filter(|row| !row.is_done && row.rows > 0);

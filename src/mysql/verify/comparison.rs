@@ -2,8 +2,8 @@
 //!
 //! `actors::verify::runs` runs this on the peer of the job's sink. Both servers digest the same key ranges, so rows are
 //! not transferred. A range whose digests differ is compared again in smaller parts once the target has caught up, and finally
-//! row by row (`core::verify::suspects`). The comparison yields to other users of both databases, and writes nothing itself:
-//! `differences` reports and repairs the rows that it finds.
+//! row by row (`core::verify::suspects`). The comparison yields to other users of both databases, and writes nothing.
+//! `differences` reports the rows that it finds.
 //!
 //! Ranges require that both servers sort the key alike. Otherwise each side lists its keys, and the other side looks them up.
 
@@ -31,9 +31,9 @@ use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
-use crate::mysql::verify::differences::{RowHandler, key_text};
+use crate::mysql::verify::differences::{key_text};
 use crate::mysql::verify::digester_pool::{DigesterPool, PooledDigester};
-use crate::mysql::verify::row_digest::{server_sorted_columns, too_many_differences};
+use crate::mysql::verify::row_digest::{too_many_differences};
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
 const RANGE_ROWS: u64 = 10_000;
@@ -94,6 +94,7 @@ pub(crate) type GetApplied = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 /// that copy.
 pub(crate) type IsRecopied = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
+#[derive(Clone)]
 pub(crate) struct VerifyArgs {
     /// The tables, in report order. Tables that the report marks as done or excluded are skipped.
     pub tables: Vec<Arc<TableSchema>>,
@@ -102,8 +103,6 @@ pub(crate) struct VerifyArgs {
     pub query_source: QuerySource,
     pub applied: GetApplied,
     pub is_copied_again: IsRecopied,
-    /// Callback that describes and repairs differing rows.
-    pub settle: RowHandler,
     /// The results so far, and the position at which to resume.
     pub report: watch::Sender<VerifyReport>,
 }
@@ -213,7 +212,7 @@ impl<'a> TableComparison<'a> {
             is_copied_again: false,
             has_same_order: true,
         };
-        if server_sorted_columns(&comparison.table).next().is_some() {
+        if comparison.table.server_sorted_columns().next().is_some() {
             let source = comparison.ask(RowsRequest::KeyOrder).await?;
             let target = comparison.target.digester().answer(&RowsRequest::KeyOrder).await?;
             comparison.has_same_order = source.key_order == target.key_order;
@@ -524,7 +523,7 @@ impl<'a> TableComparison<'a> {
 
     async fn compare_rows(&mut self, ranges: Vec<RowsRequest>) -> Result<(), FlowError> {
         let mut differences = self.confirm_differences(ranges).await?;
-        // Handle extra rows first, because an extra row may hold a unique value that a missing row needs.
+        // List extra rows first, because an extra row may hold a unique value that the statement for a missing row needs.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
         self.handle_all(&differences).await
     }

@@ -1,84 +1,58 @@
-//! Reports and repairs the rows that `comparison` has found to differ.
+//! Reports the rows that `comparison` has found to differ.
 //!
 //! Digests show only that a row differs. This module reads the row from both sides, drops the differences that are merely
-//! apparent, and passes the rest to the `RowHandler`, which is the only code that writes to the target.
+//! apparent, and describes the rest.
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use futures_util::future::BoxFuture;
 
+use crate::mysql::error::Error;
+use crate::mysql::verify::row_repair::RepairSql;
 use crate::core::disposition::Disposition;
 use crate::core::json::stored_text;
 use crate::core::row::change::{Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;
-use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{Column, TableSchema};
 use crate::core::verify::report::{ColumnDifference, ListedDifference, Repair};
 use crate::core::verify::request::{KEYS_MAX, RowsRequest, RowsResponse};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference};
 use crate::flow::error::FlowError;
-use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::verify::comparison::{ComparedSide, TableComparison};
 
-/// Maximum number of differing rows that are handled on one connection before the report is updated. `REPAIR_BYTES_MAX` limits
-/// their size in bytes, per side.
-const REPAIRS_PER_BATCH: usize = 5000;
-const REPAIR_BYTES_MAX: usize = 8 << 20;
+/// Maximum bytes of differing rows that are read from one side at once.
+const ROWS_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum length of a repair statement that is included in a report.
+const STATEMENT_BYTES_MAX: usize = 4000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct DifferingRow {
-    pub identity: RowIdentity,
+struct DifferingRow {
+    /// For a keyless table, the number of copies on the source and on the target.
+    copies: Option<(u64, u64)>,
     /// The row on the target; `None` if it is missing.
-    pub target: Option<Row>,
+    target: Option<Row>,
     /// The expected row, from the source; `None` if the row should not exist.
-    pub source: Option<Row>,
-    /// Whether the report lists this row, and so needs its differing columns and its repair statement.
-    pub is_named: bool,
+    source: Option<Row>,
 }
 
-/// How a row is identified.
-#[derive(Clone, Debug)]
-pub(crate) enum RowIdentity {
-    Key(Key),
-    /// A row of a keyless table, identified by a digest of all its columns.
-    Alike {
-        digest: String,
-        /// Number of copies on the source.
-        source: u64,
-        /// Number of copies on the target.
-        target: u64,
-    },
-}
-
-/// Details of a differing row, and the result of its repair.
+/// Details of a differing row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RowOutcome {
+struct RowOutcome {
     /// The columns that differ, if the row exists on both sides.
-    pub columns: Vec<ColumnDifference>,
-    /// The SQL that repairs the row, or the reason why the row was not written. `None` if it was not requested.
-    pub statement: Option<String>,
-    pub is_written: bool,
+    columns: Vec<ColumnDifference>,
+    /// The SQL that repairs the row, or the reason why there is none. `None` if it was not requested.
+    statement: Option<String>,
 }
-
-/// Describes how rows of one table differ, and repairs them as requested. The flavor is the target's. Returns the outcome
-/// for each row, in order.
-pub(crate) type RowHandler = Arc<
-    dyn Fn(Arc<TableSchema>, Vec<DifferingRow>, Repair, Flavor) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>>
-        + Send
-        + Sync,
->;
 
 /// A row on one side (`None` if it does not exist), or the reason why it cannot be read.
 type FoundRow = Result<Option<Row>, String>;
 
-/// Differing rows, and the source's executed set when they were requested.
-type DifferingRows = (Vec<Result<DifferingRow, SkipReason>>, TransactionSet);
+type DifferingRows = Vec<Result<DifferingRow, SkipReason>>;
 
 /// The reason why a differing row is not handled.
 enum SkipReason {
@@ -91,17 +65,17 @@ enum SkipReason {
 }
 
 impl TableComparison<'_> {
-    /// Reports and counts all these differences, and repairs them if asked to.
+    /// Reports and counts all these differences.
     pub(super) async fn handle_all(&mut self, differences: &[RowDifference]) -> Result<(), FlowError> {
         let mut rest = differences;
         while !rest.is_empty() {
-            let settled = self.handle_differences(&rest[..rest.len().min(REPAIRS_PER_BATCH)]).await?;
+            let settled = self.handle_differences(rest).await?;
             rest = &rest[settled..];
         }
         Ok(())
     }
 
-    /// Reports and counts rows that differ, and repairs them if asked to. Returns how many it handled, which may be fewer than
+    /// Reports and counts rows that differ. Returns how many it handled, which may be fewer than
     /// all if the rows are large.
     async fn handle_differences(&mut self, differences: &[RowDifference]) -> Result<usize, FlowError> {
         let (repair, room) = {
@@ -110,19 +84,16 @@ impl TableComparison<'_> {
         };
         // If the report has no room to list more rows, they are only counted, so their contents need not be read, unless
         // JSON text may differ in spelling alone.
-        let outcomes = match repair {
-            Repair::No if room == 0 && !self.target.digester().has_json_text() => {
-                vec![Some(RowOutcome::default()); differences.len()]
-            }
-            Repair::No => self.outcomes(&differences[..differences.len().min(KEYS_MAX)], repair).await?,
-            Repair::Dry | Repair::Apply => self.outcomes(differences, repair).await?,
+        let outcomes = if room == 0 && !self.target.digester().has_json_text() {
+            vec![Some(RowOutcome::default()); differences.len()]
+        } else {
+            self.outcomes(&differences[..differences.len().min(KEYS_MAX)], repair).await?
         };
         self.abort_if_recopied().await?;
         let settled = outcomes.len();
         for (found, outcome) in differences.iter().zip(outcomes) {
             let Some(outcome) = outcome else { continue };
             let exists = !outcome.columns.is_empty();
-            self.update_result(|result| result.repaired += if outcome.is_written { found.count } else { 0 });
             self.add(ListedDifference {
                 key: found.key.as_ref().map_or_else(String::new, |key| key_text(&self.table, key)),
                 kind: if exists { DifferenceKind::Different } else { found.kind },
@@ -138,43 +109,30 @@ impl TableComparison<'_> {
     /// another difference covers the same row. For example, the server may treat `a` on the source and `A` on the target as the
     /// same key.
     async fn outcomes(&mut self, differences: &[RowDifference], repair: Repair) -> Result<Vec<Option<RowOutcome>>, FlowError> {
-        let (rows, executed) = if self.table.key.is_some() {
+        let rows = if self.table.key.is_some() {
             self.differing_rows(differences).await?
         } else {
             self.differing_counts(differences).await?
         };
-        if repair != Repair::No {
-            self.await_applied(&executed).await?;
-        }
-        let room = self.args.report.borrow().remaining_capacity(self.at);
-        let known = rows.iter().filter_map(|row| row.as_ref().ok().cloned());
-        let known = known.enumerate().map(|(at, row)| DifferingRow {
-            is_named: at < room,
-            ..row
-        });
-        let known = known.collect();
-        let flavor = self.target.digester().flavor();
-        let mut outcomes = (self.args.settle)(self.table.clone(), known, repair, flavor)
-            .await?
-            .into_iter();
+        let sql = RepairSql::new(self.table.on_target().into_owned(), self.target.digester().flavor());
         let outcome = |row: Result<DifferingRow, SkipReason>| match row {
-            Ok(_) => Some(outcomes.next().unwrap_or_default()),
-            Err(SkipReason::OtherHalf | SkipReason::SameValues) => None,
-            Err(SkipReason::Unreadable(reason)) => Some(RowOutcome {
-                statement: (repair != Repair::No).then(|| format!("-- not written: {reason}")),
+            Ok(row) => describe_row(&sql, &row, repair).map(Some),
+            Err(SkipReason::OtherHalf | SkipReason::SameValues) => Ok(None),
+            Err(SkipReason::Unreadable(reason)) => Ok(Some(RowOutcome {
+                statement: (repair != Repair::No).then(|| format!("-- not shown: {reason}")),
                 ..RowOutcome::default()
-            }),
+            })),
         };
-        Ok(rows.into_iter().map(outcome).collect())
+        Ok(rows.into_iter().map(outcome).collect::<Result<_, _>>()?)
     }
 
     /// Reads the differing rows from both sides. For each difference, returns either the row or the reason why it cannot be
-    /// handled. Also returns the source's executed set at the time of the request.
+    /// handled.
     async fn differing_rows(&mut self, differences: &[RowDifference]) -> Result<DifferingRows, FlowError> {
         let keys: Vec<Key> = differences.iter().filter_map(|found| found.key.clone()).collect();
         // The target is read first, so that a later write of the job is not mistaken for the row's old state.
-        let (target, _) = self.contents(ComparedSide::Target, &keys).await?;
-        let (source, executed) = self.contents(ComparedSide::Source, &keys[..target.len()]).await?;
+        let target = self.contents(ComparedSide::Target, &keys).await?;
+        let source = self.contents(ComparedSide::Source, &keys[..target.len()]).await?;
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         let row = |((found, target), source): ((&RowDifference, FoundRow), FoundRow)| {
@@ -192,19 +150,17 @@ impl TableComparison<'_> {
                 return Err(SkipReason::OtherHalf);
             }
             Ok(DifferingRow {
-                identity: RowIdentity::Key(found.key.clone().unwrap_or(Key(Vec::new()))),
+                copies: None,
                 target,
                 source,
-                is_named: false,
             })
         };
-        Ok((differences.iter().zip(target).zip(source).map(row).collect(), executed))
+        Ok(differences.iter().zip(target).zip(source).map(row).collect())
     }
 
     /// Like `differing_rows`, but for a keyless table.
     async fn differing_counts(&mut self, differences: &[RowDifference]) -> Result<DifferingRows, FlowError> {
         let mut rows = Vec::with_capacity(differences.len());
-        let mut executed = TransactionSet::default();
         for found in differences {
             let question = RowsRequest::Alike(found.digest.clone());
             let target = self.target.digester().answer(&question).await?;
@@ -216,26 +172,18 @@ impl TableComparison<'_> {
                 answer => answer?,
             };
             let count = |answer: &RowsResponse| answer.rows.first().map_or(0, |row| row.count);
-            let identity = RowIdentity::Alike {
-                digest: found.digest.clone(),
-                source: count(&source),
-                target: count(&target),
-            };
-            executed = source.executed;
             rows.push(Ok(DifferingRow {
-                identity,
+                copies: Some((count(&source), count(&target))),
                 target: rows_of(&target.contents)?.pop(),
                 source: rows_of(&source.contents)?.pop(),
-                is_named: false,
             }));
         }
-        Ok((rows, executed))
+        Ok(rows)
     }
 
     /// Reads the rows with these keys from one side. If the rows are large, the result covers only the first few keys.
-    async fn contents(&mut self, side: ComparedSide, keys: &[Key]) -> Result<(Vec<FoundRow>, TransactionSet), FlowError> {
+    async fn contents(&mut self, side: ComparedSide, keys: &[Key]) -> Result<Vec<FoundRow>, FlowError> {
         let mut found: Vec<FoundRow> = vec![Ok(None); keys.len()];
-        let mut executed = TransactionSet::default();
         // This is a stack: the next range is the last element.
         let mut open: Vec<Range<usize>> = (0..keys.len())
             .step_by(KEYS_MAX)
@@ -246,7 +194,7 @@ impl TableComparison<'_> {
         let on_target = self.table.on_target().into_owned();
         let layout = RowLayout::new(&on_target);
         while let Some(some) = open.pop() {
-            if bytes > REPAIR_BYTES_MAX {
+            if bytes > ROWS_BYTES_MAX {
                 found.truncate(some.start.max(1));
                 break;
             }
@@ -265,7 +213,6 @@ impl TableComparison<'_> {
                 }
                 answer => answer?,
             };
-            executed = answer.executed;
             let mut rows = rows_of(&answer.contents)?;
             bytes += rows.iter().map(|row| row.0.len()).sum::<usize>();
             if some.len() == 1 {
@@ -287,8 +234,52 @@ impl TableComparison<'_> {
                 open.extend(some.rev().filter(|at| found[*at] == Ok(None)).map(|at| at..at + 1));
             }
         }
-        Ok((found, executed))
+        Ok(found)
     }
+}
+
+/// Builds the report entry for a differing row.
+fn describe_row(sql: &RepairSql, row: &DifferingRow, repair: Repair) -> Result<RowOutcome, Error> {
+    let pair = (row.target.as_ref(), row.source.as_ref());
+    let statement = match (row.copies, repair) {
+        (_, Repair::No) => None,
+        (None, _) => Some(sql.text(pair)?),
+        (Some((source, target)), _) => {
+            let row = row.source.as_ref().or(row.target.as_ref());
+            Some(match source.cmp(&target) {
+                std::cmp::Ordering::Equal => String::new(),
+                std::cmp::Ordering::Greater => repeated(sql.text((None, row))?, source - target),
+                std::cmp::Ordering::Less => repeated(sql.text((row, None))?, target - source),
+            })
+        }
+    };
+    Ok(RowOutcome {
+        columns: match row.copies {
+            None => sql.differences(pair),
+            Some(_) => Vec::new(),
+        },
+        statement: statement.map(display_statement),
+    })
+}
+
+fn repeated(statement: String, rows: u64) -> String {
+    if rows == 1 {
+        statement
+    } else {
+        format!("/* {rows} times */ {statement}")
+    }
+}
+
+/// Returns the statement for display, unless it is too long. It is never truncated, because a partial statement would be unsafe
+/// to run.
+fn display_statement(statement: String) -> String {
+    if statement.len() <= STATEMENT_BYTES_MAX {
+        return statement;
+    }
+    format!(
+        "/* {} bytes, too long to be shown; `--repair apply` writes this row */",
+        statement.len()
+    )
 }
 
 /// Whether the digests of a row differ only because the target spells a JSON document differently. Generated columns are not
@@ -311,7 +302,7 @@ fn differs_in_spelling(table: &TableSchema, layout: &RowLayout, source: &Row, ta
 ///
 /// # Errors
 /// A row is not valid hex.
-pub(crate) fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
+fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
     let row = |hex: &String| HEXLOWER.decode(hex.as_bytes()).map(|bytes| Row(bytes.into()));
     let rows = contents.iter().map(row).collect::<Result<_, _>>();
     rows.map_err(|error| FlowError::out_of_order(error.to_string(), "rows in hex"))

@@ -32,7 +32,7 @@ const YIELD_DELAY: Duration = Duration::from_millis(200);
 /// Maximum groups of identical rows listed for a keyless table, so that the answer fits in one message.
 const GROUPS_MAX: usize = 8000;
 const BUCKET_DIGITS: usize = 3;
-/// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not repaired.
+/// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not shown.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
 /// The server aborts a digest query after this time, long after its requester has given up.
 const TIME_MAX_MS: u32 = 240_000;
@@ -129,7 +129,7 @@ impl RowDigester {
     /// table may have other collations than the source's.
     async fn key_order(&mut self) -> Result<Vec<String>, Error> {
         let mut orders = Vec::new();
-        for column in server_sorted_columns(&self.table) {
+        for column in self.table.server_sorted_columns() {
             let sql = format!(
                 "SELECT DATA_TYPE, COLLATION_NAME FROM information_schema.COLUMNS WHERE {} AND COLUMN_NAME = {}",
                 quote::table_condition(&self.table.name),
@@ -138,7 +138,7 @@ impl RowDigester {
             let found: Option<(String, Option<String>)> = self.reader.session().first(sql).await?;
             let (data_type, collation) = found.unwrap_or_default();
             let collation = collation.as_deref().map(modern_name);
-            orders.push(self.flavor.sort_order(&data_type, collation.as_deref()));
+            orders.push(self.flavor.server().sort_order(&data_type, collation.as_deref()));
         }
         Ok(orders)
     }
@@ -287,7 +287,7 @@ impl RowDigester {
                 object: format!("a row of table {}", table.name),
                 found: format!("more than {CONTENT_BYTES_MAX} bytes").into(),
                 expected: "a row that fits in a message between two peers".into(),
-                fix: "write the row on the target manually".into(),
+                fix: "`--repair apply` repairs such rows too".into(),
             });
         };
         let unfit = |reason: String| Error::bad_row(&table.name, reason);
@@ -389,23 +389,6 @@ fn sum_of(digest: &str) -> String {
     format!("CAST(SUM(CAST(CONV(RIGHT({digest}, 15), 16, 10) AS UNSIGNED)) AS CHAR)")
 }
 
-/// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
-pub(super) fn server_sorted_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
-    use ColumnKind as K;
-    let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
-    columns.filter(|column| {
-        let is_number = matches!(
-            column.kind,
-            K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. }
-        );
-        let is_temporal = matches!(
-            column.kind,
-            K::Year | K::Date | K::Time { .. } | K::DateTime { .. } | K::Timestamp { .. }
-        );
-        !is_number && !is_temporal
-    })
-}
-
 fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {
     match &table.key {
         Some(key) => key_range::condition(table, key, low, high),
@@ -418,7 +401,7 @@ pub(super) fn too_many_differences(table: &TableSchema) -> Error {
         object: format!("table {}", table.name),
         found: "too many differences to list for a table without a key".into(),
         expected: "a key to identify the differing rows".into(),
-        fix: "run `peer resync` to copy the table again, because the source and the target differ".into(),
+        fix: "run `peer resync` for the table, because the source and the target differ".into(),
     }
 }
 

@@ -155,7 +155,7 @@ impl LocalWrites {
     pub(crate) async fn collides(&self, group: &Group) -> Result<bool, Error> {
         let journal = self.journal.lock().await;
         for (part, change) in group.changes_in_order() {
-            if journal.is_concurrent(part, change)? {
+            if journal.is_concurrent(part.acknowledged.as_deref(), change)? {
                 return Ok(true);
             }
         }
@@ -163,8 +163,8 @@ impl LocalWrites {
     }
 
     /// Whether the row that `change` affects was also changed on the target before the source knew about that change.
-    pub(crate) async fn is_concurrent(&self, part: &TxnPart, change: &Change) -> Result<bool, Error> {
-        self.journal.lock().await.is_concurrent(part, change)
+    pub(crate) async fn is_concurrent(&self, acknowledged: Option<&TransactionSet>, change: &Change) -> Result<bool, Error> {
+        self.journal.lock().await.is_concurrent(acknowledged, change)
     }
 
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
@@ -177,7 +177,7 @@ impl LocalWrites {
         change: &KeyChange,
     ) -> Result<Option<ResolvedChange>, Error> {
         let journal = self.journal.lock().await;
-        let Some(local) = journal.concurrent(part, table, &change.key)? else {
+        let Some(local) = journal.concurrent(part.acknowledged.as_deref(), table, &change.key)? else {
             return Ok(None);
         };
         let incoming = RowVersion {
@@ -376,19 +376,18 @@ impl Journal {
         Ok(())
     }
 
-    fn is_concurrent(&self, part: &TxnPart, change: &Change) -> Result<bool, Error> {
+    fn is_concurrent(&self, acknowledged: Option<&TransactionSet>, change: &Change) -> Result<bool, Error> {
         for touched in key_changes(&self.tables, change)? {
-            if self.concurrent(part, change.table(), &touched.key)?.is_some() {
+            if self.concurrent(acknowledged, change.table(), &touched.key)?.is_some() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Returns the target's latest version of a row. Returns `None` if the source had already received that version before
-    /// committing `part`.
-    fn concurrent(&self, part: &TxnPart, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, Error> {
+    /// Returns the target's latest version of a row. Returns `None` if the source has acknowledged that version.
+    fn concurrent(&self, acknowledged: Option<&TransactionSet>, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, Error> {
         let last = self.versions.get(table, key).map_err(as_target_error)?;
-        Ok(last.filter(|last| part.acknowledged.as_ref().is_some_and(|known| !known.contains(&last.gtid))))
+        Ok(last.filter(|last| acknowledged.is_some_and(|known| !known.contains(&last.gtid))))
     }
 }

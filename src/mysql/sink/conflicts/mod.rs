@@ -5,3 +5,4 @@ pub(crate) mod resolver;
 pub(crate) mod row_conflict;
 pub(crate) mod row_display;
 pub(crate) mod row_versions;
+pub(crate) mod stale_tables;

@@ -7,6 +7,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::resync_step::ResyncStep;
+use crate::mysql::sink::conflicts::row_conflict::StaleWrite;
+use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::core::apply::bisector::Bisector;
 use crate::core::apply::concurrent::KeyChange;
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck};
@@ -71,6 +75,8 @@ impl RowConflicts {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplayedRows<'a> {
     Copied(&'a [Change]),
+    /// The result of a comparison, and the target's transactions that the source had applied at that point.
+    Compared(&'a [Change], Option<&'a TransactionSet>),
     Streamed(&'a Group),
 }
 
@@ -116,6 +122,7 @@ pub(crate) struct ConflictState {
     resolve_request: Option<ResolveRequest>,
     /// The transaction that is being applied row by row; empty for rows of the copy.
     replayed_gtid: String,
+    stale: StaleTables,
 }
 
 impl ConflictState {
@@ -135,9 +142,14 @@ impl ConflictState {
         self.resolve_request = order;
     }
 
-    /// Stops following the target's own changes. The next stream may have other tables.
-    pub(crate) fn stop_following_local_writes(&mut self) {
+    /// Forgets what depends on the tables of the stream, and stops following the target's own changes.
+    pub(crate) fn forget_tables(&mut self) {
         self.local_writes = None;
+        self.stale = StaleTables::default();
+    }
+
+    pub(crate) fn stale(&mut self) -> &mut StaleTables {
+        &mut self.stale
     }
 }
 
@@ -230,6 +242,80 @@ impl<'a> ConflictResolver<'a> {
         }
     }
 
+    /// Applies `change` to the state of a table that is being resynchronized, and returns the new state.
+    pub(crate) async fn stale_table(
+        self,
+        id: SchemaId,
+        change: impl FnOnce(&mut StaleTable) -> Result<(), Error>,
+    ) -> Result<StaleTable, Error> {
+        let progress = self.committer.committed();
+        if !progress.get().copy[progress.copy_at(id)?].is_compared() {
+            return Err(Error::bad_row(&progress.table(id)?.name, "the table is not being resynchronized"));
+        }
+        let stale = self.state.stale.get(self.committer, id).await?;
+        change(stale)?;
+        Ok(stale.clone())
+    }
+
+    /// Fails with a retryable error if another writer has joined the table since its ownership was determined.
+    pub(crate) async fn require_ownership(&mut self, id: SchemaId) -> Result<(), Error> {
+        let now = StaleTable::load(self.committer, id).await?;
+        if self.state.stale.get(self.committer, id).await?.ownership == now.ownership {
+            return Ok(());
+        }
+        Err(Error::lost(&now.table.name.to_string(), "the table's writers have changed".to_owned()))
+    }
+
+    /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
+    pub(crate) async fn write_compared(
+        &mut self,
+        step: &ResyncStep,
+        changes: &[Change],
+        advance: impl FnOnce(&mut CopyRow),
+    ) -> Result<Seq, Error> {
+        let progress = self.committer.committed();
+        let at = progress.copy_at(step.chunk.table)?;
+        let mut row = progress.get().copy[at].clone();
+        advance(&mut row);
+        let mut next = progress.next();
+        next.copied = Some((at, row));
+        if changes.is_empty() {
+            return self.committer.commit(&[], next, 0).await;
+        }
+        let rows = ReplayedRows::Compared(changes, step.acknowledged.as_ref());
+        self.apply_row_by_row(rows, SourceTransaction::for_copy(), next, 0).await
+    }
+
+    /// Writes these changes, except to rows whose local changes are still on their way to the source.
+    async fn write_unless_local(
+        &mut self,
+        changes: &[Change],
+        acknowledged: Option<&TransactionSet>,
+        conflicts: &mut RowConflicts,
+    ) -> Result<(), Error> {
+        let mut changes: Vec<&Change> = changes.iter().collect();
+        self.committer.execute("SAVEPOINT compared").await?;
+        loop {
+            self.write_batches(&changes, conflicts).await?;
+            let Some(local) = &mut self.state.local_writes else {
+                return Ok(());
+            };
+            // The rows are locked now, so all their local changes are in the log.
+            local.catch_up(self.committer.owner().control()).await?;
+            let count = changes.len();
+            for change in std::mem::take(&mut changes) {
+                if !local.is_concurrent(acknowledged, change).await? {
+                    changes.push(change);
+                }
+            }
+            if changes.len() == count {
+                return Ok(());
+            }
+            self.committer.execute("ROLLBACK TO SAVEPOINT compared").await?;
+            *conflicts = RowConflicts::default();
+        }
+    }
+
     /// Commits changes row by row, and retries after a lock conflict.
     pub(crate) async fn apply_row_by_row(
         &mut self,
@@ -274,6 +360,9 @@ impl<'a> ConflictResolver<'a> {
         self.state.replayed_gtid.clear();
         let group = match rows {
             ReplayedRows::Copied(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
+            ReplayedRows::Compared(changes, acknowledged) => {
+                return self.write_unless_local(changes, acknowledged, conflicts).await;
+            }
             ReplayedRows::Streamed(group) => group,
         };
         self.state
@@ -283,7 +372,7 @@ impl<'a> ConflictResolver<'a> {
         let mut run = Vec::new();
         for (part, change) in group.changes_in_order() {
             match &self.state.local_writes {
-                Some(local) if local.is_concurrent(part, change).await? => {
+                Some(local) if local.is_concurrent(part.acknowledged.as_deref(), change).await? => {
                     self.write_batches(&std::mem::take(&mut run), conflicts).await?;
                     self.committer.keep_alive().await?;
                     self.resolve_row(part, change, conflicts).await?;
@@ -409,6 +498,19 @@ impl<'a> ConflictResolver<'a> {
 
     /// Returns whether the change was applied without a conflict.
     async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
+        if let Some(id) = self.committer.committed().resyncing(change.table()) {
+            let is_compared = self.state.replayed_gtid.is_empty();
+            let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);
+            match self.row_writer(change.table())?.apply_over_stale(change, &displacement).await? {
+                StaleWrite::Clean => return Ok(true),
+                StaleWrite::Corrected => return Ok(false),
+                StaleWrite::DisplacedSummarized => {
+                    self.state.stale.invalidate();
+                    return Ok(false);
+                }
+                StaleWrite::Blocked => {}
+            }
+        }
         let Some(conflict) = self.row_writer(change.table())?.apply_one(change).await? else {
             return Ok(true);
         };

@@ -10,6 +10,7 @@ use mysql_async::Value;
 use mysql_async::prelude::Queryable;
 use tracing::warn;
 
+use crate::mysql::sink::conflicts::stale_tables::Displacement;
 use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
@@ -49,6 +50,18 @@ enum Attempt {
     Duplicate,
     /// A generated column got a different value than on the source.
     WrongZone,
+}
+
+/// The outcome of writing a change to a table that may have stale rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StaleWrite {
+    /// The change found the rows that it expected.
+    Clean,
+    Corrected,
+    /// Like `Corrected`, but a row was deleted from a range that is being compared.
+    DisplacedSummarized,
+    /// Nothing was written, because a row is in the way that may not be stale.
+    Blocked,
 }
 
 #[derive(Debug)]
@@ -137,6 +150,79 @@ impl RowWriter<'_> {
             self.force_change(change, &blocking).await?;
         }
         Ok(Some(conflict))
+    }
+
+    /// Applies one change to a table that is being resynchronized, whatever the table has under the change's keys
+    /// (docs/algorithms/resync.md#changes).
+    pub(crate) async fn apply_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
+        self.apply.session().execute("SAVEPOINT stale").await?;
+        let written = match self.write_over_stale(change, displacement).await {
+            // A stale child row can block a cascade. The child tables are compared after this one.
+            Err(error) if matches!(change, Change::Cascade(_)) && error.disposition() == Disposition::Fatal => {
+                self.apply.session().execute("ROLLBACK TO SAVEPOINT stale").await?;
+                self.write_over_stale(change.plain(), displacement).await?
+            }
+            written => written?,
+        };
+        if written == StaleWrite::Blocked {
+            self.apply.session().execute("ROLLBACK TO SAVEPOINT stale").await?;
+        }
+        Ok(written)
+    }
+
+    async fn write_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
+        let attempt = self.write(change.clone()).await?;
+        let is_whole = !matches!(change.plain(), Change::Partial { .. });
+        let (before, after) = match change.images() {
+            _ if attempt == Attempt::Applied => return Ok(StaleWrite::Clean),
+            (before, Some(after)) if is_whole || attempt == Attempt::Duplicate => (before, after),
+            // The row is missing. If the source still has it, the comparison finds that.
+            _ => return Ok(StaleWrite::Corrected),
+        };
+        let [old_key, new_key] = [before, Some(after).filter(|_| is_whole)].map(|row| match row {
+            Some(row) if self.has_key() => self.sql.key_condition(row),
+            _ => Ok("FALSE".to_owned()),
+        });
+        let (old_key, new_key) = (old_key?, new_key?);
+        let has_old = self.has_row(&old_key).await?;
+        let taken = format!("{new_key} AND NOT {old_key}");
+        let is_taken = self.has_row(&taken).await?;
+        if is_taken && !displacement.may_overwrite {
+            return Ok(StaleWrite::Blocked);
+        }
+        let mut written = StaleWrite::Corrected;
+        if let Some(duplicates) = self.duplicate_condition(after).await? {
+            let deletable = format!("{duplicates} AND NOT {old_key} AND NOT {new_key} AND {}", displacement.deletable);
+            if self.has_row(&format!("{deletable} AND NOT ({})", displacement.unsummarized)).await? {
+                written = StaleWrite::DisplacedSummarized;
+            }
+            self.delete_where(&deletable).await?;
+        }
+        let table = change.table();
+        let is_done = if has_old || !self.has_key() || !is_whole {
+            self.delete_where(&taken).await?;
+            match self.write(change.clone()).await? {
+                Attempt::Applied => true,
+                Attempt::WrongCount if self.has_key() => true,
+                Attempt::WrongCount => !is_whole || self.try_insert(table, after).await?,
+                Attempt::Duplicate | Attempt::WrongZone => false,
+            }
+        } else if is_taken {
+            self.overwrite(table, after, after).await? || self.matches_any(&new_key, true, &[Some(after.clone())]).await?
+        } else {
+            self.try_insert(table, after).await?
+        };
+        Ok(if is_done { written } else { StaleWrite::Blocked })
+    }
+
+    async fn has_row(&mut self, condition: &str) -> Result<bool, Error> {
+        let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1 FOR UPDATE", self.sql.quoted_name());
+        self.apply.session().exists(sql).await
+    }
+
+    async fn delete_where(&mut self, condition: &str) -> Result<(), Error> {
+        let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
+        self.apply.session().execute(sql).await.map(drop)
     }
 
     /// Whether the target already has exactly the row that an insert or update produces. False for keyless tables and
@@ -257,12 +343,7 @@ impl RowWriter<'_> {
     /// missing row is inserted and deleted again. Returns true if the row's presence or absence matches what the change expects.
     pub(crate) async fn lock(&mut self, table: SchemaId, change: &KeyChange) -> Result<bool, Error> {
         let row = change.before.as_ref().unwrap_or_else(|| change.row());
-        let select = format!(
-            "SELECT 1 FROM {} WHERE {} FOR UPDATE",
-            self.sql.quoted_name(),
-            self.sql.key_condition(row)?
-        );
-        if self.apply.session().exists(select).await? || !change.is_whole {
+        if self.has_row(&self.sql.key_condition(row)?).await? || !change.is_whole {
             return Ok(change.before.is_some());
         }
         // If the insert fails, it has locked the row that it collided with. That row may have a different key, which leaves this
@@ -498,8 +579,7 @@ impl RowWriter<'_> {
 
     async fn delete_duplicates(&mut self, blocking: &BlockingRows) -> Result<(), Error> {
         if let Some(condition) = &blocking.duplicate_condition {
-            let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
-            self.apply.session().execute(sql).await?;
+            self.delete_where(condition).await?;
         }
         Ok(())
     }

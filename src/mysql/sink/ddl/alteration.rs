@@ -1,13 +1,17 @@
 //! Decides how to apply a change of a table's definition to the target, and applies it (docs/algorithms/ddl.md#alter).
 //!
 //! If the change is known to give the same rows, the target runs an `ALTER TABLE` that is printed from the model. Otherwise the table
-//! is copied again. Planning changes nothing.
+//! is also resynchronized, or replaced by a staging table if its key changes. Planning changes nothing.
 
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
+use crate::core::resync::definition::{defer_unique_keys, has_same_order};
+use crate::core::resync::ownership::{TableOwnership, skips_writes};
+use crate::core::stream::progress::CopyRow;
+use crate::mysql::sink::tables::ddl_session::LOSSLESS_MODE;
 use crate::core::ddl::online_change;
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
@@ -18,11 +22,10 @@ use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
-use crate::core::schema::session::sql_mode;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::stream::schema_change::{DdlResolution, DdlSession, DdlStep, key_differs};
+use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
@@ -34,9 +37,6 @@ use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::mysql::sink::tables::ddl_session;
-
-/// No value is changed silently, and zero dates are accepted.
-const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
 /// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
@@ -57,6 +57,8 @@ pub(super) struct Alteration {
     pub change: Option<TargetChange>,
     /// Set if the table is copied again afterwards.
     pub copy: Option<ExistingRowsAction>,
+    /// Whether new unique keys were left out of `change`, because stale rows may violate them.
+    pub defers_indexes: bool,
     /// The error with which the job stops unless an operator has approved this plan.
     pub objection: Option<Error>,
 }
@@ -81,6 +83,10 @@ pub(super) struct TargetChange {
     /// The definition that the table really has.
     current: TableDefinition,
     session: DdlSession,
+    /// Whether a staging table may take the place of the statement without discarding anything.
+    may_replace: bool,
+    /// Whether the table is resynchronized after the statement.
+    is_resynced: bool,
 }
 
 /// Plans `DdlStep::Execute` or `DdlStep::Swap`.
@@ -97,6 +103,7 @@ pub(super) async fn plan(
         table,
         change: None,
         copy: None,
+        defers_indexes: false,
         objection: None,
     };
     if at.mode == DdlMode::Returning || intent.removes_rows() && before.is_archive() {
@@ -107,7 +114,7 @@ pub(super) async fn plan(
         _ => Vec::new(),
     };
     let has_all_rows =
-        at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && others.is_empty();
+        at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && !before.state.keeps_rows && others.is_empty();
     let mut doubt = doubt(at, step, before, &after, has_all_rows);
     if at.mode == DdlMode::Skip {
         let table = mapped::skipped(at, before, &after)?;
@@ -133,7 +140,7 @@ pub(super) async fn plan(
     if earlier.is_renamed && doubt.is_none() {
         return Ok(unchanged(after));
     }
-    let planned = TargetChange::new(
+    let mut planned = TargetChange::new(
         session,
         at,
         step,
@@ -142,97 +149,96 @@ pub(super) async fn plan(
         earlier.accepts_contradictions,
     )
     .await?;
+    let writers = at.writers(session, before).await?;
+    let given = [&planned.before, &planned.after];
+    let mut ownership = TableOwnership::new(before, writers, &planned.current, &given);
+    if before.state.is_staged {
+        ownership.foreign_columns.clear();
+    } else {
+        after.state.foreign_indexes.clone_from(&ownership.foreign_indexes);
+    }
+    let replaced = discarded_by_staging(at, before, &ownership);
+    planned.may_replace = ownership.is_sole_writer() && replaced.is_none();
+    let is_stale = at.outcome.copy(&before.name).is_some_and(CopyRow::is_resyncing);
+    let defers_indexes = (doubt.is_some() || is_stale) && planned.prepare_resync(&ownership);
     let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
     let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
-    let taken = planned.new_columns().next().filter(|_| is_anticipated);
-    let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken?.name)));
+    let taken = planned.new_columns().next().filter(|_| is_anticipated).map(|column| column.name.clone());
+    let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken.as_ref()?)));
     let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
-    let own_data = planned
-        .own_data(before, at)
-        .or_else(|| Some(format!("the values of column `{}`", taken?.name)));
+    let has_other_order = !has_same_order(&after.live_target_definition(), &planned.after);
+    let is_misplaced = planned.removes_other_rows();
     let mut plan = Alteration {
-        change: Some(planned).filter(|_| !is_done && !is_anticipated),
+        change: Some(planned).filter(|_| !is_done && !is_anticipated && !is_misplaced),
+        defers_indexes,
         ..unchanged(after)
     };
     let Some(reason) = doubt else { return Ok(plan) };
-    if !before.state.is_staged && !can_copy(session, at, before).await? {
-        let found = format!("{reason}. The table cannot be copied again, because it also has rows from other writers");
-        let fix =
-            "to alter the target's table although its rows may then differ, run `peer restart JOB`, and then `peer verify JOB`";
-        plan.objection = Some(objection(at, &found, fix));
-        return Ok(plan);
-    }
-    info!(table = %before.name, reason, "the schema change requires a new copy of the table");
-    if before.is_archive() && !before.state.is_staged {
-        require_mergeable(at, step, before, &plan.table)?;
-        plan.copy = Some(ExistingRowsAction::Merged);
-        return Ok(plan);
-    }
-    plan.objection = own_data.map(|data| loss_objection(at, &reason, &data));
-    plan.change = None;
-    plan.copy = Some(ExistingRowsAction::Dropped);
+    info!(table = %before.name, reason, "the schema change requires a resynchronization of the table");
+
+    let changes_key = (before.key.is_some() || plan.table.key.is_some()) && key_differs(before, &plan.table);
+    // After a crash, a finished rename would hide whether the table was altered.
+    let prefers_staging = (has_other_order || is_misplaced || renames_table(at)) && replaced.is_none();
+    let overwritten = taken.map(|column| format!("the values of column `{column}`"));
+    let lost = if before.state.is_staged || ownership.is_sole_writer() && (changes_key || prefers_staging) {
+        plan.change = None;
+        plan.copy = Some(ExistingRowsAction::Dropped);
+        replaced.or(overwritten)
+    } else {
+        if before.keeps_deleted_rows() {
+            require_mergeable(at, step, before, &plan.table)?;
+        }
+        plan.copy = Some(ExistingRowsAction::Compared);
+        overwritten.or_else(|| discarded_by_resync(at, before).map(str::to_owned))
+    };
+    plan.objection = lost.map(|data| loss_objection(at, &reason, &data));
     Ok(plan)
 }
 
-/// Returns the objection to the new copies that take the place of a statement that the model does not understand; `None` if they
-/// discard nothing.
-pub(super) async fn replacement_objection(session: &mut Session, at: &DdlContext) -> Result<Option<Error>, Error> {
-    if at.mode != DdlMode::Apply || !matches!(at.ddl.resolution, Some(DdlResolution::Unknown(_))) {
-        return Ok(None);
-    }
-    let tables = at
-        .ddl
-        .steps
-        .iter()
-        .flat_map(DdlStep::tables)
-        .filter_map(|name| at.outcome.table(name));
-    for table in tables.filter(|table| !table.is_archive()).collect::<Vec<_>>() {
-        let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
-        if let Some(data) = own_data(at, table, &current, &[&at.target_definition(table)]) {
-            let reason = format!("table {} must be copied again", table.name);
-            return Ok(Some(loss_objection(at, &reason, &data)));
-        }
-    }
-    Ok(None)
+fn renames_table(at: &DdlContext) -> bool {
+    at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }))
 }
 
-/// Describes the data that the target's table has and its source does not; `None` if there is none. `current` is the table's real
-/// definition, and `expected` holds those that the job gives it.
-fn own_data(at: &DdlContext, table: &TableSchema, current: &TableDefinition, expected: &[&TableDefinition]) -> Option<String> {
-    let is_own = |name: &str| expected.iter().all(|definition| definition.column(name).is_none());
-    let column = current
-        .columns
-        .iter()
-        .find(|column| is_own(&column.name) && !table.state.is_staged);
+/// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
+pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
+    let is_resynced = |step: &&DdlStep| matches!(step, DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. });
+    let steps = at.ddl.steps.iter().filter(|_| at.mode == DdlMode::Apply);
+    let mut tables = (steps.filter(is_resynced).flat_map(DdlStep::tables)).filter_map(|name| at.outcome.table(name));
+    tables.find_map(|table| {
+        let reason = format!("table {} must be resynchronized", table.name);
+        Some(loss_objection(at, &reason, discarded_by_resync(at, table)?))
+    })
+}
+
+/// Describes what a resynchronization in place would overwrite although the target rightly has it; `None` if nothing.
+fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
+    if skips_writes(table) {
+        Some("the effect of `filter.skip`")
+    } else if at.has_loop_guard && (!at.is_paired || table.key.is_none()) {
+        Some("changes made at the target's site that have not reached the source yet")
+    } else {
+        None
+    }
+}
+
+/// Describes what a staging table would lack, apart from other writers' rows; `None` if nothing.
+fn discarded_by_staging(at: &DdlContext, table: &TableSchema, ownership: &TableOwnership) -> Option<String> {
     let computed = unportable_columns(&table.definition, at.server)
         .into_iter()
         .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
-    let skips = table.map.as_ref().is_some_and(|map| !map.skip.is_empty());
-    column
-        .map(|column| format!("column `{}`, which only the target has", column.name))
+    (ownership.foreign_columns.first())
+        .map(|column| format!("column `{column}`, which only the target has"))
         .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
-        .or(skips.then(|| "the effect of `filter.skip`".into()))
+        .or(discarded_by_resync(at, table).map(str::to_owned))
 }
 
 fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
-    let fix = "save what only the target has, and run `peer restart JOB` to copy the table again";
-    objection(at, &format!("{reason}. A new copy would discard {data}"), fix)
-}
-
-fn objection(at: &DdlContext, found: &str, fix: &str) -> Error {
+    let found = Redactable::sensitive(format!("{reason}. Making the table equal to the source would discard {data}"));
     Error::NotReplicable {
         gtid: at.ddl.gtid.to_string(),
-        found: redactable!("`{}`, after which {}", at.ddl.excerpt(), Redactable::sensitive(found)),
+        found: redactable!("`{}`, after which {}", at.ddl.excerpt(), found),
         expected: "a change that is known to give the same rows on both servers".into(),
-        fix: fix.into(),
-    }
-}
-
-/// Whether a new copy of the table would restore all of its rows, because no one else writes to it.
-async fn can_copy(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<bool, Error> {
-    match at.require_sole_writer(session, table).await {
-        Err(Error::NotReplicable { .. }) => Ok(false),
-        outcome => outcome.map(|()| !at.has_loop_guard),
+        fix: "save what only the target has, and run `peer restart JOB` to resynchronize the table".into(),
     }
 }
 
@@ -272,13 +278,12 @@ async fn row_count_doubt(
     table: &TableSchema,
     has_all_rows: bool,
 ) -> Result<Option<String>, Error> {
-    // A new copy of these tables would discard data that the source does not have.
-    if table.map.as_ref().is_some_and(|map| !map.skip.is_empty()) || !can_copy(session, at, table).await? {
+    if discarded_by_resync(at, table).is_some() {
         warn!(table = %table.name, "the rows of an online schema change cannot be counted; `peer verify` shows whether the tool \
                                     omitted any rows");
         return Ok(None);
     }
-    let is_comparable = has_all_rows && !table.has_unlogged_cascades();
+    let is_comparable = has_all_rows && !at.has_loop_guard && !table.has_unlogged_cascades();
     let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
         return Ok(Some("the rows of the new table cannot be counted".into()));
     };
@@ -401,6 +406,8 @@ impl TargetChange {
             before: at.target_definition(&old),
             after: at.target_definition(after),
             intent: mapped::target_intent(at, before, after)?,
+            may_replace: false,
+            is_resynced: false,
             session: DdlSession {
                 sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
                 ..source.clone()
@@ -425,6 +432,20 @@ impl TargetChange {
             change.intent = merged.intent;
         }
         Ok(change)
+    }
+
+    /// Lets the statement succeed on rows that differ from the source's. Returns whether it now leaves out unique keys.
+    fn prepare_resync(&mut self, ownership: &TableOwnership) -> bool {
+        self.is_resynced = true;
+        self.session.sql_mode = ddl_session::resync_mode(ownership);
+        let mut enforced = self.before.clone();
+        enforced.indexes.retain(|index| self.current.index(&index.name).is_some());
+        defer_unique_keys(&mut self.after, &enforced)
+    }
+
+    /// Whether the statement would remove partitions that hold other rows than on the source.
+    fn removes_other_rows(&self) -> bool {
+        self.intent.removes_rows() && !self.before.has_partitions_of(&self.current) && !self.after.has_partitions_of(&self.current)
     }
 
     fn model(&self) -> TableChange<'_> {
@@ -484,15 +505,13 @@ impl TargetChange {
         let volatile = self.new_columns().filter(|_| is_made_by_hand).find(|column| {
             column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
         });
-        let is_partitioned_otherwise =
-            !self.before.has_partitions_of(&self.current) && !self.after.has_partitions_of(&self.current);
         let renames = self.intent.renamed_columns.iter().any(|(old, new)| old != new);
         match volatile {
             Some(column) => Some(format!(
                 "column `{}` was added by hand, and may have other values than on the source",
                 column.name
             )),
-            None if self.intent.removes_rows() && is_partitioned_otherwise => {
+            None if self.removes_other_rows() => {
                 Some("the target's table has other partitions".into())
             }
             // After a crash, the definition would not show whether the statement has run.
@@ -501,10 +520,6 @@ impl TargetChange {
             }
             None => None,
         }
-    }
-
-    fn own_data(&self, table: &TableSchema, at: &DdlContext) -> Option<String> {
-        own_data(at, table, &self.current, &[&self.before, &self.after])
     }
 
     /// Runs the statement, if there is anything to do.
@@ -540,30 +555,15 @@ impl TargetChange {
         require_expected(at, &self.name, &self.after, &self.model().unmet(&found))
     }
 
-    /// Whether the table may be copied again after the target refused the statement with `error`. The copy must lose nothing that
-    /// only the target has.
-    pub(super) async fn may_copy_instead(
-        &self,
-        session: &mut Session,
-        at: &DdlContext,
-        step: &DdlStep,
-        error: &Error,
-    ) -> Result<bool, Error> {
-        let is_curable = match step {
-            DdlStep::Swap { .. } => error.disposition() == Disposition::Fatal && !error.is_missing_privilege(),
-            _ => {
-                let has_generated = self.after.columns.iter().any(|column| column.generated.is_some());
-                let is_curable = |code| CANNOT_ALTER.contains(&code) || has_generated && VALUE_DOES_NOT_FIT.contains(&code);
-                error.server_code().is_some_and(is_curable) && is_unchanged(&self.before, &self.current)
-            }
+    /// Whether a staging table may replace the table after the statement has failed with `error`.
+    pub(super) fn may_copy_instead(&self, at: &DdlContext, step: &DdlStep, error: &Error) -> bool {
+        let is_curable = if self.is_resynced || matches!(step, DdlStep::Swap { .. }) {
+            error.disposition() == Disposition::Fatal && !error.is_missing_privilege()
+        } else {
+            let has_generated = self.after.columns.iter().any(|column| column.generated.is_some());
+            let is_curable = |code| CANNOT_ALTER.contains(&code) || has_generated && VALUE_DOES_NOT_FIT.contains(&code);
+            error.server_code().is_some_and(is_curable) && is_unchanged(&self.before, &self.current)
         };
-        let before = at.known(step.tables()[0])?;
-        // After a crash, a finished rename would hide that the table was not altered.
-        let renames = at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
-        let may_copy = is_curable && !renames && self.own_data(before, at).is_none() && can_copy(session, at, before).await?;
-        if may_copy {
-            info!(table = %before.name, %error, "the table cannot be altered in place, and will be copied again");
-        }
-        Ok(may_copy)
+        is_curable && self.may_replace && !renames_table(at)
     }
 }

@@ -1,5 +1,6 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
@@ -47,6 +48,8 @@ pub(super) struct DdlContext {
     /// Whether applications also write to the target. If so, the target's tables may have changes that the source has not
     /// received yet.
     pub has_loop_guard: bool,
+    /// Whether the job has a `reverse_job`, and so knows which of those changes are on their way to the source.
+    pub is_paired: bool,
     /// The state of the tables after the steps executed so far.
     pub outcome: DdlOutcome,
 }
@@ -65,6 +68,12 @@ impl DdlContext {
     ) -> Result<Vec<SharedTableWriter>, Error> {
         let tables: Vec<&TableSchema> = self.outcome.tables().filter(|table| table.name != *name).collect();
         shared::writers_of(session, &self.meta, &self.job, tables.into_iter(), target).await
+    }
+
+    /// Returns who else writes to the target table of `table`.
+    pub(super) async fn writers(&self, session: &mut Session, table: &TableSchema) -> Result<OtherWriters, Error> {
+        let others = self.other_writers(session, &table.name, table.target_name()).await?;
+        Ok(shared::classify(table, &others, self.has_loop_guard))
     }
 
     /// Fails if the target table also contains rows from other writers. Such a table must not be dropped, emptied, renamed or
@@ -185,7 +194,7 @@ impl DdlContext {
             gtid: self.ddl.gtid.to_string(),
             found: redactable!("`{}`: {found}", self.ddl.excerpt()),
             expected: expected.into(),
-            fix: "purge the job, correct its [[tables]] entries and submit it again; the table is then copied again".into(),
+            fix: "correct the job's [[tables]] entries with `peer submit --update`, and run `peer resync JOB`".into(),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Defers the plain secondary indexes of a table until all its rows are copied, and then builds them together.
+//! Defers the plain secondary indexes of a table until all its rows are copied, and then builds them together. The new unique
+//! keys of a resynchronized table are built in the same way.
 //!
 //! Owned by `target`. A table is created with all its indexes. Before any index is dropped, the job's progress marks the table as
 //! possibly lacking indexes. The mark stays until an ALTER TABLE has restored them all. The table's definition shows which
@@ -10,6 +11,8 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
+use crate::core::schema::index::IndexKind;
+use crate::mysql::schema::inspect;
 use crate::core::copy::deferred_index::{deferred_indexes, plain_indexes};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
@@ -198,11 +201,13 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     let present: Vec<String> = session.rows(sql).await?;
     let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
     let definition = create::translated(&table, session.flavor().server());
-    let missing = plain_indexes(&definition).filter(|index| is_missing(&index.name));
+    let unique = definition.indexes.iter().filter(|index| index.kind == IndexKind::Unique);
+    let missing = plain_indexes(&definition).chain(unique).filter(|index| is_missing(&index.name));
     let mut clauses: Vec<String> = missing
         .map(|index| format!("ADD {}", index.sql(definition.server.family)))
         .collect();
-    if !clauses.is_empty() {
+    // A table that was dropped on the target is reported by its next change.
+    if !clauses.is_empty() && inspect::table_exists(&mut session, &table.name).await? {
         clauses.extend((!is_exclusive).then(|| "LOCK = NONE".to_owned()));
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), clauses.join(", "));
         while let Err(error) = ddl_session::statement(&mut session, &sql, &[&table.name]).await {

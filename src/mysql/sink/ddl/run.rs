@@ -26,7 +26,6 @@ use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::{self, Intent, Marker};
 use crate::mysql::sink::ddl::steps::{StepPlan, Steps};
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::sink::tables::shared;
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use tracing::warn;
@@ -40,6 +39,8 @@ pub(crate) struct DdlRequest {
     /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
     /// at this change, the change counts as approved.
     pub restarts: u64,
+    /// Whether the job has a `reverse_job`.
+    pub is_paired: bool,
 }
 
 #[derive(Debug)]
@@ -97,6 +98,7 @@ impl DdlRun {
             job,
             wanted,
             has_loop_guard,
+            is_paired: request.is_paired,
         };
         let mut run = Self {
             session,
@@ -134,7 +136,7 @@ impl DdlRun {
         let is_whole = |step: &&DdlStep| {
             matches!(
                 step,
-                DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { .. } | DdlStep::Rename { .. }
+                DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { by: None, .. } | DdlStep::Rename { .. }
             )
         };
         let steps = self.at.ddl.steps.iter().filter(|_| self.at.mode == DdlMode::Apply);
@@ -200,7 +202,7 @@ impl DdlRun {
         }
         let session = &mut self.session;
         let at = &self.at;
-        let mut objection = alteration::replacement_objection(session, at).await?;
+        let mut objection = alteration::replacement_objection(at);
         for step in &at.ddl.steps {
             match step {
                 DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
@@ -288,18 +290,10 @@ impl DdlRun {
             meta,
             job,
             outcome,
-            has_loop_guard,
             protected,
             ..
         } = self.at;
         let edit = outcome.finish(committer.committed().get());
-        if let Some((_, table)) = edit
-            .tables
-            .changed()
-            .find(|(_, table)| has_loop_guard && table.state.is_staged)
-        {
-            return Err(shared::two_way_ddl_error(&ddl, table));
-        }
         for (_, table) in edit.tables.changed() {
             protected.check_writable(table.target_name()).map_err(Error::unsuitable)?;
         }
@@ -405,6 +399,6 @@ fn intent_mismatch(intent: &Intent, ddl: &Ddl) -> Error {
             .statement
             .map(|statement| format!("transaction {}, `{statement}`, started but not finished", intent.gtid)),
         expected: format!("transaction {}, which comes next on this source", ddl.gtid),
-        fix: "point the job at the source that it used before, or copy the tables again".into(),
+        fix: "point the job at the source that it used before, or run `peer resync JOB`".into(),
     }
 }

@@ -13,22 +13,19 @@ use tracing::info;
 
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
-use crate::core::schema::compare::is_unchanged;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
-use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::ScopeChange;
-use crate::core::table::compatibility;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect::{self, table_exists};
+use crate::mysql::schema::inspect::table_exists;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::ddl::{foreign_keys, staging};
 use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::table_manager::TableManager;
-use crate::mysql::sink::tables::{create, ddl_session, shared, triggers};
+use crate::mysql::sink::tables::{create, ddl_session, triggers};
 use crate::mysql::sink::target_tables::TargetTables;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
@@ -76,6 +73,16 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         registry.protected().check_writable(name).map_err(Error::unsuitable)?;
     }
     triggers::require_privilege(committer.owner(), &names).await?;
+    let is_restart = change.restart.is_some();
+    let mut inside = Vec::new();
+    if let Some(restart) = &change.restart {
+        let owner = committer.owner();
+        create::check_pair(&restart.source_uuid, owner.server_uuid())?;
+        owner.set_source(&restart.source_uuid);
+        let origin = owner.origin().clone();
+        inside.push(format!("DELETE FROM {}", owner.meta().job_rows("ddl_journal", owner.job())));
+        committer.session().session().set_origin(origin);
+    }
     let mut copy = Vec::new();
     let mut change = change.clone();
     ddl_session::relax_checks(committer.session().session()).await?;
@@ -89,22 +96,35 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
     let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
     for by in &mut change.copied {
-        by.table.state = TableState::default();
-        by.table.choose_plain_columns(committer.session().session().flavor().server());
         alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
-        let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
-            Some(known) => prepare_recopy(by, known, &after, committer).await,
-            None => initial_copy_row(by, &after, &mut present, committer, registry).await,
+        let known = known.filter(|known| known.target_name() == by.table.target_name());
+        by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
+        // A part of the log that the job never reads may contain a TRUNCATE that it would have skipped.
+        by.table.state.keeps_rows = registry.keeps_rows() && (by.table.state.keeps_rows || is_restart && known.is_some());
+        let exists = known.is_some() && table_exists(committer.owner().control(), by.table.target_name()).await?;
+        let mut manager = TableManager::new(committer, registry);
+        let prepared = if exists {
+            let writers = manager.writers(&after, &by.table).await?;
+            manager.prepare_resync(known, &mut by.table, writers).await?
+        } else {
+            by.table.state = TableState::default();
+            manager.create_table(&after, &mut by.table, true, &mut present).await?
         };
-        copy.push(row?);
+        let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
+        copy.push(CopyRow {
+            since: by.since.clone(),
+            old_rows: prepared.old_rows,
+            lacks_indexes: prepared.lacks_indexes || defers_indexes,
+            ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
+        });
     }
     committer.execute(STRICT).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     let mut progress = change.progress_after(before, copy);
     progress.seq = progress.seq.next();
-    let seq = committer.commit(&[], NextProgress::replace(progress), 0).await?;
+    let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
     for table in &given_up {
         let meta = committer.owner().meta().clone();
         staging::detach(committer.session().session(), &meta, table).await?;
@@ -117,95 +137,6 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         "tables of the job changed"
     );
     Ok(seq)
-}
-
-fn row_of(by: &Replacement) -> CopyRow {
-    CopyRow {
-        since: by.since.clone(),
-        ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
-    }
-}
-
-/// Returns the initial copy progress row for a table that this job has not yet written to on the target.
-async fn initial_copy_row(
-    by: &mut Replacement,
-    tables: &[TableSchema],
-    present: &mut Vec<TableSchema>,
-    committer: &mut Committer,
-    registry: &mut TargetTables,
-) -> Result<CopyRow, Error> {
-    let made = TableManager::new(committer, registry)
-        .create_table(tables, &mut by.table, true, present)
-        .await?;
-    Ok(CopyRow {
-        old_rows: made.old_rows,
-        lacks_indexes: made.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty(),
-        ..row_of(by)
-    })
-}
-
-/// Returns the copy progress row for a table that already contains rows from this job. If the table's earlier copy is complete,
-/// `by` is marked so that the new copy uses a staging table.
-async fn prepare_recopy(
-    by: &mut Replacement,
-    known: &TableSchema,
-    tables: &[TableSchema],
-    committer: &mut Committer,
-) -> Result<CopyRow, Error> {
-    let meta = committer.owner().meta().clone();
-    let job = committer.owner().job().clone();
-    if committer.owner().has_loop_guard() {
-        return Err(shared::two_way_resync_error(known));
-    }
-    // The table counts as shared if the old or the new spec says that others write to it.
-    let asked = if shared::is_merged(known) { known } else { &by.table };
-    if let Some(other) = shared::other_owner(committer.owner().control(), &meta, &job, tables, asked).await? {
-        return Err(shared::reset_refused(asked, &other));
-    }
-    let table = by.table.on_target().into_owned();
-    let session = committer.owner().control();
-    let is_fit = table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
-    // If a user has extended the target table, the table keeps its definition. If it is unchanged since the job created it, it
-    // gets the job's current definition.
-    let before = known.live_target_definition();
-    let has_other_definition = before.columns != table.columns || !is_unchanged(&before.definition, &table.definition);
-    let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
-    let is_as_made = found
-        .get(&table.name)
-        .is_some_and(|found| !compatibility::is_wider(&before.columns, found));
-    let is_archive = known.is_archive() && by.table.is_archive();
-    let old_rows = if is_archive && is_fit && table.key.is_some() {
-        ExistingRowsAction::Merged
-    } else if is_archive {
-        return Err(archive_loss_error(known));
-    } else if !is_fit || known.state.is_staged || has_other_definition && is_as_made {
-        ExistingRowsAction::Dropped
-    } else {
-        ExistingRowsAction::Emptied
-    };
-    // Missing indexes are built once all rows are copied, unless the table is recreated first.
-    let copy = &committer.committed().get().copy;
-    let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
-    let is_complete = copy.iter().all(|row| row.table != known.name || row.is_done);
-    by.table.state.is_staged = old_rows.needs_clearing() && (is_complete || known.state.is_staged);
-    Ok(CopyRow {
-        old_rows,
-        lacks_indexes: lacks_indexes && old_rows != ExistingRowsAction::Dropped,
-        ..row_of(by)
-    })
-}
-
-fn archive_loss_error(table: &TableSchema) -> Error {
-    Error::Unsuitable {
-        object: format!("table {} on the target", table.target_name()),
-        found: "rows that the source has deleted; they cannot be merged with the new copy, because the table has no key or has \
-            different columns"
-            .into(),
-        expected: "a table that can be merged with the new copy by key".into(),
-        fix: "alter the target table to match the source's definition, then run `peer restart`; or undo the update with `peer \
-              revert`"
-            .into(),
-    }
 }
 
 /// Prepares tables for their copy by emptying them, recreating them or creating their staging tables, as needed. If `stop`
@@ -227,7 +158,7 @@ pub(crate) async fn clear_tables(
         registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
-            _ if is_staged && (row.old_rows == ExistingRowsAction::Dropped || !is_usable(&table, committer).await?) => {
+            _ if is_staged => {
                 recreate(row, committer).await?;
                 false
             }
@@ -264,12 +195,6 @@ pub(crate) async fn clear_tables(
     Ok(())
 }
 
-/// Whether the staging table exists and has a definition that is compatible with the copied rows.
-async fn is_usable(staging: &TableSchema, committer: &mut Committer) -> Result<bool, Error> {
-    let session = committer.owner().control();
-    Ok(table_exists(session, &staging.name).await? && create::differences(session, staging).await?.is_empty())
-}
-
 /// Creates the empty table or staging table that a copy fills.
 async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
     let meta = committer.owner().meta().clone();
@@ -290,7 +215,7 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
     create::drop_table(session, &meta, &filled.name).await?;
     foreign_keys::update_referenced_columns(session, &present, table.target_name(), &filled.name).await?;
     if table.state.is_staged {
-        staging::create(session, &table, row.old_rows == ExistingRowsAction::Emptied, &present).await?;
+        staging::create(session, &table, &present).await?;
     } else {
         create::create_table(session, &filled, &present).await?;
     }

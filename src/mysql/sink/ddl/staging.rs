@@ -1,10 +1,11 @@
-//! Staging tables: a table that is copied again is filled next to the live one, and the two are swapped atomically.
+//! Staging tables: a table whose key changes is filled next to the live one, and the two are swapped atomically.
 //!
 //! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
 use tracing::warn;
 
+use crate::core::disposition::Disposition;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::constraint::CheckConstraint;
 use crate::core::table::mapping::{retired_name, staging_name};
@@ -17,26 +18,22 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::{create, ddl_session};
 
-/// Creates the staging table for `table`, which must not exist. If `keeps_form` is true, the staging table gets the live table's columns and
-/// indexes, which may include some that the source lacks. `present` lists the job's tables on the target.
-pub(super) async fn create(
-    session: &mut Session,
-    table: &TableSchema,
-    keeps_form: bool,
-    present: &[TableSchema],
-) -> Result<(), Error> {
-    let mut wanted = table.live_target_definition().into_owned();
+/// Creates the staging table for `table`, which must not exist. `present` lists the job's tables on the target.
+pub(super) async fn create(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
+    let wanted = table.live_target_definition();
     let staging = staging_name(&wanted.name);
-    if let Some(mut live) = inspect::definition(session, &wanted.name).await? {
-        release_constraints(session, &wanted, &live).await?;
-        if keeps_form {
-            let own = create::translated(&wanted, session.flavor().server());
-            live.foreign_keys = own.foreign_keys;
-            live.checks = own.checks;
-            wanted.definition = live.into();
+    let live = inspect::definition(session, &wanted.name).await?.unwrap_or_default();
+    release_constraints(session, &wanted, &live).await?;
+    create::create_table(session, &reshape::renamed(&wanted, &staging), present).await?;
+    for index in table.state.foreign_indexes.iter().filter_map(|name| live.index(name)) {
+        match ddl_session::alter(session, &staging, &format!("ADD {}", index.sql(live.server.family))).await {
+            Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal => {
+                warn!(table = %wanted.name, index = %index.name, %error, "an index of the target does not fit the new definition")
+            }
+            outcome => outcome?,
         }
     }
-    create::create_table(session, &reshape::renamed(&wanted, &staging), present).await
+    Ok(())
 }
 
 /// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because

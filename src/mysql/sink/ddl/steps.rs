@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::mysql::sink::resync::preparation::{self, ResyncPlan};
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
 use crate::core::schema::compare::differences;
@@ -97,33 +98,28 @@ impl Steps<'_> {
             table: mut after,
             change,
             mut copy,
+            defers_indexes,
             ..
         } = self.plan.alteration.take().expect("every alteration is planned");
         let before = self.at.known(name)?.clone();
         if let Some(mut change) = change {
-            let outcome = change.execute(self.session, self.at).await;
-            match self.executed(outcome) {
-                Ok(()) => change.check(self.session, self.at).await?,
-                Err(error) if change.may_copy_instead(self.session, self.at, step, &error).await? => {
-                    *self.is_refused = false;
-                    copy = Some(ExistingRowsAction::Dropped);
+            let executed = change.execute(self.session, self.at).await;
+            let outcome = match self.executed(executed) {
+                Ok(()) => change.check(self.session, self.at).await,
+                failed => failed,
+            };
+            if let Err(error) = outcome {
+                if !change.may_copy_instead(self.at, step, &error) {
+                    return Err(error);
                 }
-                Err(error) => return Err(error),
+                info!(table = %before.name, %error, "the table cannot be altered in place, and is copied into a staging table");
+                *self.is_refused = false;
+                copy = Some(ExistingRowsAction::Dropped);
             }
         }
-        let is_half_copied = self.at.outcome.copy(name).is_some_and(|row| !row.is_done && row.rows > 0);
-        if self.applies() && copy.is_none() && is_half_copied && key_differs(&before, &after) {
-            self.at.require_sole_writer(self.session, &before).await?;
-            let keeps_rows = self
-                .at
-                .outcome
-                .copy(name)
-                .is_some_and(|row| row.old_rows == ExistingRowsAction::Merged);
-            copy = Some(if keeps_rows {
-                ExistingRowsAction::Merged
-            } else {
-                ExistingRowsAction::Emptied
-            });
+        let row = self.at.outcome.copy(name).filter(|row| !row.is_done && row.rows > 0);
+        if self.applies() && copy.is_none() && row.is_some() && key_differs(&before, &after) {
+            copy = Some(ExistingRowsAction::Compared);
         }
         if copy == Some(ExistingRowsAction::Dropped) {
             after.choose_plain_columns(self.at.server);
@@ -139,6 +135,9 @@ impl Steps<'_> {
             outcome.forget_ghost(ghost);
         }
         copy.into_iter().for_each(|old_rows| outcome.schedule_recopy(name, old_rows));
+        if defers_indexes && copy != Some(ExistingRowsAction::Dropped) {
+            outcome.defer_indexes(name);
+        }
         Ok(())
     }
 
@@ -178,36 +177,40 @@ impl Steps<'_> {
         create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await
     }
 
-    /// Records that a table must be replaced by a new copy. After the commit, `scope_run::clear_tables` recreates the table or
-    /// creates its staging table.
+    /// Takes over the definition that was looked up on the source, and starts the table's copy or resynchronization.
     async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
         let mut by = by.clone();
         by.table.choose_plain_columns(self.at.server);
-        let name = &by.table.name;
+        let name = by.table.name.clone();
         let target = by.table.target_name();
         self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
         if !self.applies() {
             self.at.outcome.put(by.table.clone());
-            self.at.outcome.invalidate_ghosts(name);
+            self.at.outcome.invalidate_ghosts(&name);
             return Ok(());
         }
-        let old_rows = match self.at.outcome.table(name) {
-            Some(known) if known.is_archive() => {
-                let differences = create::differences(self.session, &by.table.on_target()).await?;
-                if by.table.key.is_none() || !differences.is_empty() {
-                    return Err(self
-                        .at
-                        .archive_risk_error(known, &format!("the target table has {}", differences.join(", "))));
-                }
-                ExistingRowsAction::Merged
+        let known = self.at.outcome.table(&name).cloned();
+        let is_pending = self.at.outcome.copy(&name).is_some_and(|row| row.old_rows.needs_clearing());
+        let mut plan = ResyncPlan {
+            old_rows: ExistingRowsAction::Dropped,
+            lacks_indexes: false,
+        };
+        match known {
+            Some(known) if !is_pending && table_exists(self.session, target).await? => {
+                let writers = self.at.writers(self.session, &known).await?;
+                by.table.state = known.state.clone();
+                plan = preparation::prepare(self.session, Some(&known), &mut by.table, writers).await?;
             }
-            Some(_) => ExistingRowsAction::Dropped,
+            Some(_) => {}
             None => {
                 self.create_target(&by.table).await?;
-                ExistingRowsAction::None
+                plan.old_rows = ExistingRowsAction::None;
             }
-        };
-        self.at.outcome.replace(&by, old_rows);
+        }
+        self.at.outcome.replace(&by, plan.old_rows);
+        if plan.lacks_indexes {
+            self.at.outcome.defer_indexes(&name);
+        }
         Ok(())
     }
 
@@ -233,17 +236,7 @@ impl Steps<'_> {
         for name in step.tables() {
             self.at.outcome.invalidate_ghosts(name);
             if is_due.is_none() && self.applies() {
-                let table = self.at.known(name)?;
-                self.at.require_sole_writer(self.session, table).await?;
-                if table.is_archive() && table.key.is_none() {
-                    return Err(self.at.archive_risk_error(table, "the table has no key"));
-                }
-                let old_rows = if table.is_archive() {
-                    ExistingRowsAction::Merged
-                } else {
-                    ExistingRowsAction::Emptied
-                };
-                self.at.outcome.schedule_recopy(name, old_rows);
+                self.at.outcome.schedule_recopy(name, ExistingRowsAction::Compared);
             }
         }
         Ok(())
@@ -367,7 +360,7 @@ impl Steps<'_> {
             .table(name)
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
-            if table.is_archive() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
+            if table.keeps_deleted_rows() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
                 return Err(self.at.archive_risk_error(
                     table,
                     "the source table no longer exists, so there is no new copy to merge with these \
@@ -392,10 +385,13 @@ impl Steps<'_> {
 
     async fn truncate(&mut self, name: &TableName) -> Result<(), Error> {
         self.at.outcome.invalidate_ghosts(name);
+        let table = self.at.known(name)?;
         if !self.applies() {
+            let mut table = table.clone();
+            table.state.keeps_rows |= self.at.mode == DdlMode::Skip;
+            self.at.outcome.put(table);
             return Ok(());
         }
-        let table = self.at.known(name)?;
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
         for target in [table.target_name()].into_iter().chain(&staging) {
             self.at.protected.check_writable(target).map_err(Error::unsuitable)?;

@@ -19,6 +19,7 @@ const WORD: &str = "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT N
 const SENTENCE: &str = "VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const KEYWORD: &str = "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL";
 const NUMBER: &str = "BIGINT UNSIGNED NOT NULL";
+const COUNTER: &str = "BIGINT UNSIGNED NOT NULL DEFAULT 0";
 const TIME: &str = "TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";
 const ASCII: &str = "MEDIUMTEXT CHARACTER SET ascii NOT NULL";
 const TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL";
@@ -83,6 +84,9 @@ const TABLES: [MetaTable; 12] = [
             ("rows_copied", NUMBER),
             ("rows_estimate", "BIGINT UNSIGNED"),
             ("ordinal", "INT UNSIGNED NOT NULL"),
+            ("rows_written", COUNTER),
+            ("rows_deleted", COUNTER),
+            ("rows_left", COUNTER),
         ],
         key: "job, incarnation, schema_name, table_name",
     },
@@ -244,9 +248,24 @@ impl Meta {
     /// Creates the schema if it is missing. The CREATE privilege is not needed if the schema already exists.
     pub async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
         if self.exists(session).await? {
-            return Ok(());
+            return self.add_counters(session).await;
         }
         self.create(session).await
+    }
+
+    /// Adds the columns that the table `copy` lacked before version 5 of the wire protocol.
+    async fn add_counters(&self, session: &mut Session) -> Result<(), Error> {
+        /// Another job has just added the columns.
+        const DUPLICATE_COLUMN: u16 = 1060;
+        let table = self.table("copy");
+        if session.exists(format!("SHOW COLUMNS FROM {table} LIKE 'rows_left'")).await? {
+            return Ok(());
+        }
+        let sql = format!("ALTER TABLE {table} ADD (rows_written {COUNTER}, rows_deleted {COUNTER}, rows_left {COUNTER})");
+        match session.execute(sql).await {
+            Err(error) if error.server_code() == Some(DUPLICATE_COLUMN) => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     pub(super) fn purge_statement(&self, job: &JobId) -> String {

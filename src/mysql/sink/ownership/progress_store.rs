@@ -7,6 +7,7 @@ use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
@@ -96,14 +97,14 @@ async fn read_json<T: DeserializeOwned>(
 
 pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
-        "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} \
-         ORDER BY ordinal",
+        "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set, rows_written, \
+         rows_deleted, rows_left FROM {} ORDER BY ordinal",
         meta.job_rows("copy", job)
     );
-    type Columns = (String, String, String, u64, Option<u64>, String, String, String);
+    type Columns = (String, String, String, u64, Option<u64>, String, String, String, u64, u64, u64);
     let rows: Vec<Columns> = session.rows(sql).await?;
     rows.into_iter()
-        .map(|(schema, table, cursor, rows, rows_estimate, state, old_rows, since)| {
+        .map(|(schema, table, cursor, rows, rows_estimate, state, old_rows, since, written, deleted, left)| {
             let cursor =
                 parse_key(&cursor).map_err(|found| session.unexpected(Redactable::sensitive(found), "a key in copy.last_key"))?;
             Ok(CopyRow {
@@ -111,6 +112,7 @@ pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
                 cursor,
                 rows,
                 rows_estimate,
+                resync: ResyncCounts { written, deleted, left },
                 is_done: is_copied(&state),
                 lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
                 since: TransactionSet::parse(&since)
@@ -125,19 +127,6 @@ pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
 /// Whether this copy state means that all rows of the table are on the target.
 fn is_copied(state: &str) -> bool {
     matches!(state, "indexing" | "done")
-}
-
-/// Returns whether all rows of a table are on the target, and locks its copy row until the session's transaction ends. A table
-/// that the job never had to copy has no copy row, and counts as complete.
-pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId, table: &TableName) -> Result<bool, Error> {
-    let sql = format!(
-        "SELECT state FROM {} AND schema_name = {} AND table_name = {} LOCK IN SHARE MODE",
-        meta.job_rows("copy", job),
-        quote::text(&table.schema),
-        quote::text(&table.table)
-    );
-    let state: Option<String> = session.first(sql).await?;
-    Ok(state.is_none_or(|state| is_copied(&state)))
 }
 
 pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
@@ -158,7 +147,7 @@ fn format_old_rows(old_rows: ExistingRowsAction) -> &'static str {
         ExistingRowsAction::None => "none",
         ExistingRowsAction::Emptied => "truncate",
         ExistingRowsAction::Dropped => "drop",
-        ExistingRowsAction::Merged | ExistingRowsAction::Published => "merge",
+        ExistingRowsAction::Compared | ExistingRowsAction::Published => "merge",
     }
 }
 
@@ -167,7 +156,7 @@ fn parse_old_rows(text: &str) -> Option<ExistingRowsAction> {
         ExistingRowsAction::None,
         ExistingRowsAction::Emptied,
         ExistingRowsAction::Dropped,
-        ExistingRowsAction::Merged,
+        ExistingRowsAction::Compared,
     ];
     all.into_iter().find(|old_rows| format_old_rows(*old_rows) == text)
 }
@@ -186,6 +175,7 @@ pub(crate) fn json_statement(meta: &Meta, job: &JobId, table: &str, value: &impl
 /// Returns the upsert of a copy row, which affects 1 row on insert and 2 on update.
 pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
     let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
+    let ResyncCounts { written, deleted, left } = row.resync;
     let state = match (row.is_done, row.lacks_indexes) {
         (false, false) => "copying",
         (false, true) => "copying_unindexed",
@@ -194,8 +184,9 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
     };
     format!(
         "INSERT INTO {} (job, incarnation, schema_name, table_name, state, existing_rows, start_gtid_set, last_key, rows_copied, \
-         rows_estimate, ordinal) VALUES ({}, {}, {}, '{state}', '{}', {}, {}, {}, {estimate}, {ordinal}) ON DUPLICATE KEY UPDATE \
-         state = VALUES(state), existing_rows = VALUES(existing_rows), last_key = VALUES(last_key), rows_copied = VALUES(rows_copied)",
+         rows_estimate, ordinal, rows_written, rows_deleted, rows_left) VALUES ({}, {}, {}, '{state}', '{}', {}, {}, {}, {estimate}, \
+        {ordinal}, {written}, {deleted}, {left}) ON DUPLICATE KEY UPDATE state = VALUES(state), existing_rows = VALUES(existing_rows), \
+        last_key = VALUES(last_key), rows_copied = VALUES(rows_copied), rows_written = {written}, rows_deleted = {deleted}, rows_left = {left}",
         meta.table("copy"),
         job_values(job),
         quote::text(&row.table.schema),
@@ -299,7 +290,7 @@ mod tests {
             ExistingRowsAction::None,
             ExistingRowsAction::Emptied,
             ExistingRowsAction::Dropped,
-            ExistingRowsAction::Merged,
+            ExistingRowsAction::Compared,
         ] {
             assert_eq!(parse_old_rows(format_old_rows(known)), Some(known));
         }

@@ -108,6 +108,10 @@ async fn check_table(
         let consequence = "the table will be dropped and recreated with the source's definition";
         return data_loss_warning(session, name, check, consequence).await;
     }
+    if existing == Some(ExistingTable::Sync) {
+        let consequence = "the table will be made equal to the source, which deletes the rows that the source lacks";
+        return data_loss_warning(session, name, check, consequence).await;
+    }
     let away = rename_to_backup(name);
     let different = differences(table, &schemas[0], session.flavor());
     if !different.is_empty() {
@@ -125,12 +129,7 @@ async fn check_table(
     }
     let consequence = match existing {
         Some(ExistingTable::Truncate) => "they will be deleted before the copy",
-        Some(ExistingTable::Merge) if table.has_key => "they are kept, unless the source has a row with the same key",
-        Some(ExistingTable::Merge) => {
-            let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
-            let fix = format!("{away}; -- or give the source's table a primary key");
-            return Ok(check.fail("existing rows and no key", expected, fix));
-        }
+        Some(ExistingTable::Merge) => "they are kept, unless the source has a row with the same key",
         _ => {
             return Ok(check.fail(
                 "existing rows",

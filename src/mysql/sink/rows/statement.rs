@@ -385,17 +385,6 @@ impl TableSql {
         self.rows(rows, limits, &self.insert)
     }
 
-    /// Deletes any existing rows that have the same keys as these rows.
-    pub fn delete_existing<'a>(
-        &self,
-        rows: impl Iterator<Item = &'a Row>,
-        limits: StatementLimits,
-    ) -> Result<Vec<CheckedStatement>, Error> {
-        let mut statements = self.rows(rows, limits, &self.delete)?;
-        statements.iter_mut().for_each(|statement| statement.expected = ANY_COUNT);
-        Ok(statements)
-    }
-
     fn rows<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,

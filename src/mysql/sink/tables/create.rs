@@ -60,9 +60,7 @@ pub(crate) async fn ensure(
         create_table(session, table, present).await?;
         return Ok(true);
     }
-    require_innodb(session, name).await?;
-    compare(session, table).await?;
-    require_foreign_keys(session, table).await?;
+    require_suitable(session, table).await?;
     if content == Content::Empty {
         require_empty(session, name).await?;
     }
@@ -70,6 +68,13 @@ pub(crate) async fn ensure(
         counters::raise(session, name, next).await?;
     }
     Ok(false)
+}
+
+/// Checks that an existing table can store the source's rows and repeat its cascades.
+pub(crate) async fn require_suitable(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    require_innodb(session, &table.name).await?;
+    compare(session, table).await?;
+    require_foreign_keys(session, table).await
 }
 
 /// Returns how a table's existing rows are handled before its copy. Returns `ExistingRowsAction::None` if the table is missing or if the job
@@ -86,22 +91,12 @@ pub(crate) async fn old_rows(
     if existing == ExistingTable::Drop {
         return Ok(ExistingRowsAction::Dropped);
     }
-    if !has_rows(session, name).await? {
-        return Ok(ExistingRowsAction::None);
-    }
-    match existing {
-        ExistingTable::Merge if table.key.is_none() => Err(Error::Unsuitable {
-            object: format!("table {name} on the target"),
-            found: "existing rows and no key to match them with the source's rows".into(),
-            expected: "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key".into(),
-            fix: format!(
-                "TRUNCATE TABLE {} on the target, or give the source's table a primary key",
-                quote::table(name)
-            ),
-        }),
-        ExistingTable::Merge => Ok(ExistingRowsAction::Merged),
-        _ => Ok(ExistingRowsAction::Emptied),
-    }
+    Ok(match existing {
+        ExistingTable::Sync => ExistingRowsAction::Compared,
+        _ if !has_rows(session, name).await? => ExistingRowsAction::None,
+        ExistingTable::Merge => ExistingRowsAction::Compared,
+        _ => ExistingRowsAction::Emptied,
+    })
 }
 
 /// Creates an empty target table. `present` lists the existing tables, which may be its foreign key parents or children.
@@ -217,7 +212,7 @@ pub(crate) async fn require_empty(session: &mut Session, name: &TableName) -> Re
         expected: "a table that is empty or does not exist, because the table is about to be copied".into(),
         fix: format!(
             "DROP TABLE {} on the target, or TRUNCATE the table if you want to keep its indexes. Alternatively, set \
-             existing_table = \"truncate\". If the table is already identical to the source, set start = \"now\"",
+             existing_table = \"sync\" or \"truncate\". If the table is already identical to the source, set start = \"now\"",
             quote::table(name)
         ),
     })

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::core::schema::session::sql_mode;
+use crate::core::resync::ownership::TableOwnership;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
@@ -43,6 +45,9 @@ const OWN_SETTINGS: [&str; 13] = [
 ];
 /// A non-strict `sql_mode`, because strict mode refuses duplicate ENUM labels and some defaults.
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
+/// No value is changed silently, and zero dates are accepted.
+pub(crate) const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+
 /// Variables that make a server reject, extend or hide parts of a table definition. Each is paired with the value that disables
 /// this behaviour, because the source has already accepted the definition. Older servers lack some of these variables.
 const RELAXED_SETTINGS: [(&str, &str); 5] = [
@@ -149,6 +154,16 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
         sleep(CLEAR_DELAY).await;
     }
     Ok(())
+}
+
+/// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
+/// all.
+pub(crate) fn resync_mode(ownership: &TableOwnership) -> u64 {
+    if ownership.has_all_rows() {
+        LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
+    } else {
+        LOSSLESS_MODE
+    }
 }
 
 /// Like `statement`, under those settings of a source's session that determine the values of existing rows.

@@ -5,6 +5,8 @@
 //! `peer_meta.table_definition`. Applications do not appear in that table, nor do jobs that use a different meta schema, so the
 //! job must declare them with `merge = true`.
 
+use crate::core::resync::ownership::OtherWriters;
+use crate::mysql::sink::owner::Owner;
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
 use crate::core::scope::fan_in::{RowSubset, may_collide};
@@ -49,6 +51,27 @@ pub(crate) async fn other_owner(
     let others = others(session, meta, job, tables, table).await?;
     let known = others.into_iter().next().map(|other| format!("{} is written", other.who));
     Ok(known.or_else(|| is_merged(table).then(|| "data from another writer (the job has merge = true) is written".into())))
+}
+
+/// Returns who else writes to the target table of `table`. `tables` are this job's tables.
+pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
+    let meta = owner.meta().clone();
+    let job = owner.job().clone();
+    let others = others(owner.control(), &meta, &job, tables, table).await?;
+    Ok(classify(table, &others, owner.has_loop_guard()))
+}
+
+/// Like `writers`, given the result of `others`.
+pub(crate) fn classify(table: &TableSchema, others: &[SharedTableWriter], has_loop_guard: bool) -> OtherWriters {
+    if is_merged(table) || others.iter().any(|other| is_merged(&other.table)) {
+        OtherWriters::Unknown
+    } else if !others.is_empty() {
+        OtherWriters::DisjointShards
+    } else if has_loop_guard {
+        OtherWriters::TargetSite
+    } else {
+        OtherWriters::None
+    }
 }
 
 /// Whether the job declares that others also write to this table's target table (`merge = true`).
@@ -149,7 +172,7 @@ pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) ->
             .into(),
         fix: format!(
             "if possible, delete the rows of {} from {target} manually and skip the statement with on_ddl = {{ {} = \"skip\" }}; \
-             otherwise purge the job and submit it again",
+             otherwise run `peer resync JOB`",
             table.name,
             ddl.kind.as_str()
         ),
@@ -169,59 +192,7 @@ pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
         expected: "a table that uses neither `where` nor `merge`, because the statement drops, truncates, renames or replaces \
             the whole table"
             .into(),
-        fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. For any other statement, purge all jobs in the \
-              ring and set them up again (docs/guides/two-way.md)"
-            .into(),
-    }
-}
-
-/// Returns the error for a schema change that would force a job with a loop guard to copy a table again.
-pub(crate) fn two_way_ddl_error(ddl: &Ddl, table: &TableSchema) -> Error {
-    Error::NotReplicable {
-        gtid: ddl.gtid.to_string(),
-        found: ddl.excerpt().map(|statement| {
-            format!(
-                "`{statement}`, which requires copying {} again; the copy would overwrite the changes made at the target's site",
-                table.target_name()
-            )
-        }),
-        expected: "a change that gives the same rows on both sites".into(),
-        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/guides/two-way.md)"
-            .into(),
-    }
-}
-
-/// Returns the error raised when a job with a loop guard would have to copy a table again, which such a job must never do.
-pub(crate) fn two_way_resync_error(table: &TableSchema) -> Error {
-    Error::Unsuitable {
-        object: format!("table {} on the target", table.on_target().name),
-        found: "a job with a loop guard, which cannot copy the table again without deleting rows that were written at the \
-            target's site"
-            .into(),
-        expected: "no change to the table's [[tables]] entry".into(),
-        fix: "return to the previous version with `peer revert`".into(),
-    }
-}
-
-/// Returns the error for a copy that cannot restart because the table has other writers' rows. `other` is what `other_owner`
-/// returned.
-pub(crate) fn reset_refused(table: &TableSchema, other: &str) -> Error {
-    let target = table.target_name();
-    Error::Unsuitable {
-        object: format!("table {target} on the target"),
-        found: format!(
-            "rows from other writers ({other} into it too), but the copy of {} must restart",
-            table.name
-        )
-        .into(),
-        expected: "a target table with no other writers, or a copy that can resume (the copy of a table without a key \
-                   cannot)"
-            .into(),
-        fix: format!(
-            "if an update or `peer resync` requested the copy, return to the previous version with `peer revert`; otherwise \
-             delete the rows of {} from {target} manually, remove the table from the job, and add it again",
-            table.name
-        ),
+        fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. Otherwise run `peer resync JOB --wins source`".into(),
     }
 }
 

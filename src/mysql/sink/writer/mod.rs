@@ -2,13 +2,11 @@
 //!
 //! The serial writer also applies the work that `commit_queue` could not commit. It hands rows that fail to the conflict resolver.
 
-use std::sync::Arc;
 
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::row::change::{Change, Row};
 use crate::core::stream::item::{Chunk, TxnPart};
-use crate::core::stream::progress::ExistingRowsAction;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState, ReplayedRows, SourceTransaction, is_row_error};
@@ -65,27 +63,15 @@ impl<'a> TransactionWriter<'a> {
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
     pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
         self.table_manager().prepare_row_events().await?;
-        let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.committer.session().limits();
-        let removing = match self.committer.committed().old_rows(chunk) {
-            ExistingRowsAction::Merged | ExistingRowsAction::Published => sql.delete_existing(chunk.rows.iter(), limits)?,
-            ExistingRowsAction::None | ExistingRowsAction::Emptied | ExistingRowsAction::Dropped => Vec::new(),
-        };
-        let inserting = self
+        let statements = self
             .tables
             .get(chunk.table)?
             .insert(chunk.table, &chunk.rows, PREFER_SQL, limits)?;
-        let statements = [removing.as_slice(), &inserting].concat();
         let next = self.committer.committed().after_chunk(chunk)?;
         match self.committer.try_commit(&statements, &[], next, 0).await {
             Ok(seq) => Ok(seq),
             Err(failure) if is_row_error(&failure) => {
-                if !removing.is_empty() {
-                    let next = self.committer.committed().next();
-                    if let Err(failure) = self.committer.try_commit(&removing, &[], next, 0).await {
-                        return Err(self.committer.owner().explain(failure, &removing).await);
-                    }
-                }
                 let insert = |row: &Row| Change::Insert {
                     table: chunk.table,
                     after: row.clone(),

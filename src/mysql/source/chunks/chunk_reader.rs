@@ -94,9 +94,6 @@ pub enum Selected {
     Ended,
 }
 
-/// `None` if the rows exceed the byte limit.
-type EncodedRows = Result<Option<Vec<Row>>, CanonicalError>;
-
 #[derive(Debug)]
 pub struct ChunkReader {
     spec: DatabaseSpec,
@@ -421,10 +418,32 @@ impl ChunkReader {
 
     /// Runs a query whose columns are those of `canonical::select_list`.
     pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
-        let reading = async |conn: &mut Conn| encoded_rows(conn, table, sql, bytes_max).await;
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let collect = |row: Row| {
+            bytes += row.memory_bytes();
+            rows.push(row);
+            // Always accept the first row, because a row that is larger than the limit must still be copied.
+            bytes <= bytes_max || rows.len() == 1
+        };
+        Ok(match self.visit_rows(table, sql, collect).await? {
+            Selected::Rows(_) => Selected::Rows(rows),
+            other => other,
+        })
+    }
+
+    /// Like `select`, but passes each row to `visit` until it returns false. Returns false if the query must be repeated.
+    pub(crate) async fn scan(&mut self, table: &TableSchema, sql: String, visit: impl FnMut(Row) -> bool) -> Result<bool, Error> {
+        let selected = self.visit_rows(table, sql, visit).await?;
+        Ok(matches!(selected, Selected::Rows(_) | Selected::TooLarge))
+    }
+
+    /// Returns `Selected::Rows` without rows if all were visited, and `Selected::TooLarge` if `visit` returned false.
+    async fn visit_rows(&mut self, table: &TableSchema, sql: String, visit: impl FnMut(Row) -> bool) -> Result<Selected, Error> {
+        let reading = async |conn: &mut Conn| encode_rows(conn, table, sql, visit).await;
         match self.run_yielding(&table.name, "a chunk", reading).await {
-            Ok(Some(Ok(Some(rows)))) => Ok(Selected::Rows(rows)),
-            Ok(Some(Ok(None))) => {
+            Ok(Some(Ok(true))) => Ok(Selected::Rows(Vec::new())),
+            Ok(Some(Ok(false))) => {
                 // The rest of the result is still on its way: dropping the connection is cheaper than reading it.
                 self.reconnect().await?;
                 Ok(Selected::TooLarge)
@@ -575,25 +594,22 @@ fn whole_table(table: &TableSchema, flavor: Flavor) -> Result<String, Error> {
     Ok(canonical::select_rows(table, flavor, &rest))
 }
 
-/// Streams and encodes the rows. Returns `None` as soon as they exceed the byte limit.
-async fn encoded_rows(conn: &mut Conn, table: &TableSchema, sql: String, bytes_max: u64) -> mysql_async::Result<EncodedRows> {
+/// Streams and encodes the rows. Returns false as soon as `visit` does.
+async fn encode_rows(
+    conn: &mut Conn,
+    table: &TableSchema,
+    sql: String,
+    mut visit: impl FnMut(Row) -> bool,
+) -> mysql_async::Result<Result<bool, CanonicalError>> {
     let mut encoder = RowEncoder::new(table);
-    let mut rows = Vec::new();
-    let mut bytes = 0;
     let mut result = conn.exec_iter(sql, ()).await?;
     while let Some(row) = result.next().await? {
-        let row = match encoder.encode(&row.unwrap()) {
-            Ok(row) => row,
-            Err(error) => return Ok(Err(error)),
-        };
-        bytes += row.memory_bytes();
-        // Always accept the first row, because a row that is larger than the limit must still be copied.
-        if bytes > bytes_max && !rows.is_empty() {
-            return Ok(Ok(None));
+        match encoder.encode(&row.unwrap()).map(&mut visit) {
+            Ok(true) => {}
+            ended => return Ok(ended),
         }
-        rows.push(row);
     }
-    Ok(Ok(Some(rows)))
+    Ok(Ok(true))
 }
 
 async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {

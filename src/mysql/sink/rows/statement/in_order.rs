@@ -139,11 +139,6 @@ impl TableSql {
         self.single_row(sql, "delete", before)
     }
 
-    /// Deletes one of the rows that match this image exactly.
-    pub(crate) fn delete_exactly(&self, before: &Row) -> Result<CheckedStatement, Error> {
-        self.delete_one(before, &self.exact_condition(before)?)
-    }
-
     fn update_one(&self, before: &Row, condition: &str, set: &str, is_ignored: bool) -> Result<CheckedStatement, Error> {
         let verb = with_ignore("UPDATE", is_ignored);
         let sql = format!("{verb} {} SET {set} WHERE {condition} LIMIT 1", self.name);

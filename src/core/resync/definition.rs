@@ -1,0 +1,110 @@
+//! How a resynchronization brings a target table's definition up to date (docs/algorithms/resync.md#definition).
+//!
+//! All definitions here are translated for the target, unless stated otherwise.
+
+use crate::core::resync::ownership::{OtherWriters, TableOwnership};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::compare::{Likeness, column_likeness, index_likeness};
+use crate::core::schema::index::Index;
+use crate::core::table::compatibility::column_difference;
+use crate::core::table::schema::{Column, TableSchema};
+
+/// Whether a target table is known to sort its key as the source does. `table` is the result of `TableSchema::on_target`, and so is
+/// still in the source's dialect.
+pub(crate) fn has_same_order(table: &TableSchema, target: &TableDefinition) -> bool {
+    let order = |definition: &TableDefinition, name: &str| {
+        let column = Column::all(definition)
+            .into_iter()
+            .find(|column| column.name.eq_ignore_ascii_case(name))?;
+        let data_type = &definition.column(name)?.data_type;
+        let name = data_type.name(column.charset.is_none());
+        Some(definition.server.sort_order(&name, column.collation.as_deref()))
+    };
+    let mut columns = table.server_sorted_columns();
+    columns.all(|column| order(&table.definition, &column.name) == order(target, &column.name))
+}
+
+/// Removes the unique keys from `after` that stale rows could violate, because `current` does not enforce them yet. The key that
+/// identifies the rows stays. Returns whether any was removed.
+pub(crate) fn defer_unique_keys(after: &mut TableDefinition, current: &TableDefinition) -> bool {
+    let row_key = after.row_key().map(|index| index.name.clone());
+    let count = after.indexes.len();
+    after.indexes.retain(|index| {
+        !index.is_unique() || Some(&index.name) == row_key.as_ref() || current.indexes.iter().any(|own| is_same(index, own))
+    });
+    after.indexes.len() < count
+}
+
+fn is_same(one: &Index, other: &Index) -> bool {
+    index_likeness(one, other) != Likeness::Different
+}
+
+/// Returns the two sides of the change that gives the table `current` everything in `wanted`. `known` is the definition that the job
+/// gave the table earlier, if any. What only `known` has is dropped, unless it may hold the values of rows that the job does not own.
+pub(crate) fn alignment(
+    known: Option<&TableDefinition>,
+    wanted: &TableDefinition,
+    current: &TableDefinition,
+    ownership: &TableOwnership,
+) -> (TableDefinition, TableDefinition) {
+    let droppable = known.filter(|_| ownership.has_all_rows());
+    let mut before = droppable.unwrap_or(wanted).clone();
+    let mut after = wanted.clone();
+
+    let is_own = |name: &str| wanted.column(name).is_some() || before.column(name).is_some();
+    before.columns = current.columns.iter().filter(|own| is_own(&own.name)).cloned().collect();
+    let found = Column::all(current);
+    for (column, needed) in after.columns.iter_mut().zip(Column::all(wanted)) {
+        let Some(at) = found.iter().position(|own| own.name.eq_ignore_ascii_case(&needed.name)) else {
+            continue;
+        };
+        let own = &current.columns[at];
+        let is_changed_on_source = droppable
+            .and_then(|known| known.column(&column.name))
+            .is_some_and(|old| column_likeness(old, column) == Likeness::Different);
+        // A column that was widened on the target stays so.
+        if column_likeness(own, column) != Likeness::Different
+            || !is_changed_on_source && column_difference(&needed, &found[at]).is_none()
+        {
+            column.clone_from(own);
+        }
+    }
+
+    let is_own = |name: &str| wanted.index(name).is_some() || before.index(name).is_some();
+    before.indexes = current.indexes.iter().filter(|own| is_own(&own.name)).cloned().collect();
+    if matches!(ownership.writers, OtherWriters::DisjointShards | OtherWriters::Unknown) {
+        after.indexes.clone_from(&before.indexes);
+    }
+    let row_key = wanted.row_key().map(|index| &index.name);
+    let has_alias = |index: &Index| {
+        Some(&index.name) != row_key
+            && current.index(&index.name).is_none()
+            && current.indexes.iter().any(|own| !is_own_name(&before, own) && is_same(index, own))
+    };
+    after.indexes.retain(|index| !has_alias(index));
+    for index in &mut after.indexes {
+        if let Some(own) = current.index(&index.name).filter(|own| is_same(index, own)) {
+            index.clone_from(own);
+        }
+    }
+
+    // The target needs a cascading foreign key to repeat unlogged cascades. It may have been created without the others.
+    let is_present = |key: &_| current.foreign_keys.iter().any(|own| own.is_equivalent(key));
+    before
+        .foreign_keys
+        .retain(|key| is_present(key) || !wanted.cascading_keys().any(|other| other == key));
+    after
+        .foreign_keys
+        .retain(|key| before.foreign_keys.contains(key) || !is_present(key));
+    after
+        .checks
+        .retain(|check| before.checks.contains(check) || current.checks.iter().all(|own| own.name != check.name));
+    if after.has_partitions_of(current) {
+        before.partitioning.clone_from(&after.partitioning);
+    }
+    (before, after)
+}
+
+fn is_own_name(before: &TableDefinition, index: &Index) -> bool {
+    before.index(&index.name).is_some()
+}

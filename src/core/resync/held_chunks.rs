@@ -1,0 +1,436 @@
+//! The source task's side of a resynchronization: holds chunks while the sink compares their digests, and keeps them current.
+//!
+//! `mysql::stages::interleave_stage` passes in the chunks and the changes of the stream, both as the target receives them, and the
+//! sink's answers. It calls `hold` and `answer` only between transactions, and emits the resulting steps at once.
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+
+use crate::core::copy::row_bag::split_chunks;
+use crate::core::resync::row_hasher::{RowHasher, bucket_of};
+use crate::core::row::cascade::CascadeGraph;
+use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::image::{PartialRow, is_set};
+use crate::core::row::layout::RowError;
+use crate::core::stream::item::Chunk;
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, RowHash, StepContent};
+use crate::core::table::schema::{SchemaId, TableSchema};
+
+/// Rows per bucket. A summary then takes a seventh of a byte per row, and a differing row causes a listing of 1 kB.
+const BUCKET_ROWS: usize = 64;
+
+/// No further chunk is read while this many bytes are held. At 100 MB/s, this covers three round trips of 80 ms.
+const HELD_BYTES_MAX: u64 = 24 << 20;
+
+/// No further chunk is read while this many are held, because each change is looked up in every chunk of its table.
+pub const HELD_CHUNKS_MAX: usize = 32;
+
+/// Bytes by which changes may enlarge a held chunk. Beyond that, its rows are dropped, and it is read again if it differs.
+const GROWTH_BYTES_MAX: u64 = 1 << 20;
+
+/// Memory for one element of `HeldChunk::inserted`.
+const IDENTITY_BYTES: u64 = 16;
+
+/// What the source task must do next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ResyncAction {
+    Send(ComparedChunk, StepContent),
+    /// The oldest held chunk of this table has been sent completely.
+    Complete(SchemaId),
+    /// All held chunks of the table were dropped. It must be read again after this key, or from its first row.
+    Rewind(SchemaId, Option<Key>),
+}
+
+/// What is known about a row on the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnTarget {
+    Present,
+    Unknown,
+    Needed,
+}
+
+#[derive(Debug)]
+struct HeldRow {
+    row: Row,
+    state: OnTarget,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Phase {
+    Summarized,
+    /// Holds the identities in the order of the listing.
+    Listed(Vec<u64>),
+    /// The wanted rows are known, and are sent when all earlier chunks have been sent.
+    Compared,
+}
+
+#[derive(Debug)]
+struct HeldChunk {
+    chunk: ComparedChunk,
+    phase: Phase,
+    compared: u64,
+    /// The current rows for each identity: at most one if the table has a key. The entry of a deleted row stays, because the sink
+    /// may combine the delete with a later insert and write neither.
+    rows: HashMap<u64, Vec<HeldRow>>,
+    /// The identities of other rows that were inserted after the summary, and may be in the range.
+    inserted: HashSet<u64>,
+    bytes: u64,
+    bytes_max: u64,
+    /// Whether `rows` may differ from the source, after a change whose result is unknown.
+    is_outdated: bool,
+}
+
+impl HeldChunk {
+    fn mark_outdated(&mut self) {
+        self.is_outdated = true;
+        self.rows = HashMap::new();
+        self.inserted = HashSet::new();
+        self.bytes = 0;
+    }
+
+    fn remove(&mut self, identity: u64) {
+        self.inserted.remove(&identity);
+        self.take(identity);
+    }
+
+    /// Removes a held row and returns it. Among identical rows, one that the target has goes first, because it deletes one too.
+    fn take(&mut self, identity: u64) -> Option<HeldRow> {
+        let rows = self.rows.get_mut(&identity)?;
+        let at = rows.iter().position(|held| held.state == OnTarget::Present).or(rows.len().checked_sub(1))?;
+        let held = rows.swap_remove(at);
+        self.bytes = self.bytes.saturating_sub(held.row.memory_bytes());
+        Some(held)
+    }
+
+    fn insert(&mut self, identity: u64, row: &Row, has_key: bool) {
+        if has_key && !self.rows.contains_key(&identity) {
+            if self.phase == Phase::Summarized && self.inserted.insert(identity) {
+                self.bytes += IDENTITY_BYTES;
+            }
+            return;
+        }
+        let state = match self.phase {
+            Phase::Summarized => OnTarget::Unknown,
+            _ if has_key => OnTarget::Needed,
+            _ => OnTarget::Present,
+        };
+        self.put(identity, row.detached(), state);
+    }
+
+    fn put(&mut self, identity: u64, row: Row, state: OnTarget) {
+        self.bytes += row.memory_bytes();
+        self.rows.entry(identity).or_default().push(HeldRow { row, state });
+    }
+
+    fn listing(&mut self, differing: &[u8], hasher: &RowHasher) -> Result<Vec<RowHash>, RowError> {
+        let buckets = self.chunk.buckets;
+        let differs = |identity: &u64| is_set(differing, bucket_of(*identity, buckets));
+        if hasher.has_key() {
+            self.rows.retain(|identity, _| differs(identity));
+        }
+        self.bytes = self.rows.values().flatten().map(|held| held.row.memory_bytes()).sum();
+        let rows = self.rows.iter().filter(|(identity, _)| differs(identity));
+        let mut listed: Vec<RowHash> = rows
+            .flat_map(|(_, rows)| rows)
+            .map(|held| hasher.hash(&held.row))
+            .collect::<Result<_, _>>()?;
+        let inserted = self.inserted.drain().filter(differs);
+        listed.extend(inserted.map(|identity| RowHash { identity, digest: 0 }));
+        self.phase = Phase::Listed(listed.iter().map(|row| row.identity).collect());
+        Ok(listed)
+    }
+
+    fn mark_wanted(&mut self, identities: &[u64], marked: &[u8]) {
+        for (_, identity) in identities.iter().enumerate().filter(|(at, _)| is_set(marked, *at)) {
+            let mut rows = self.rows.get_mut(identity).into_iter().flatten();
+            if let Some(held) = rows.find(|held| held.state == OnTarget::Unknown) {
+                held.state = OnTarget::Needed;
+            }
+        }
+    }
+
+    fn into_steps(self, has_key: bool) -> impl Iterator<Item = ResyncAction> {
+        let wanted = self.rows.into_values().flatten().filter(|held| held.state == OnTarget::Needed);
+        let wanted = wanted.map(|held| held.row.detached());
+        let pieces: Vec<Vec<Row>> = if has_key {
+            vec![wanted.collect()]
+        } else {
+            let pieces = split_chunks(self.chunk.table, wanted);
+            pieces.into_iter().map(|piece| piece.rows).collect()
+        };
+        let last = pieces.len() - 1;
+        pieces.into_iter().enumerate().map(move |(at, rows)| {
+            let content = StepContent::Rows {
+                rows,
+                compared: if at == last { self.compared } else { 0 },
+                is_last: at == last && self.chunk.high.is_none(),
+            };
+            ResyncAction::Send(self.chunk.clone(), content)
+        })
+    }
+}
+
+#[derive(Debug)]
+struct HeldTable {
+    hasher: RowHasher,
+    /// In key order.
+    chunks: VecDeque<HeldChunk>,
+    /// The rows of a keyless table whose last piece has not arrived yet.
+    pieces: Vec<Row>,
+}
+
+impl HeldTable {
+    fn apply(&mut self, change: &mut Change) -> Result<(), RowError> {
+        let has_key = self.hasher.has_key();
+        let (before, after) = change.images();
+        let old = before.map(|row| self.hasher.identity(row)).transpose()?;
+        if let (
+            Some(old),
+            Change::Partial {
+                table,
+                before,
+                after: Some(after),
+            },
+        ) = (old, change.plain())
+        {
+            let table = *table;
+            if let Some((before, after)) = self.patch(old, &before.row, after)? {
+                let whole = Change::Update { table, before, after };
+                *change = match change {
+                    Change::Cascade(_) => Change::Cascade(Box::new(whole)),
+                    _ => whole,
+                };
+            }
+            return Ok(());
+        }
+        let new = after.map(|row| Ok((self.hasher.identity(row)?, row))).transpose()?;
+        for chunk in self.chunks.iter_mut().filter(|chunk| !chunk.is_outdated) {
+            match (old, new) {
+                (Some(old), Some((new, row))) if has_key && old == new => {
+                    if let Some(held) = chunk.take(old) {
+                        chunk.put(old, row.detached(), held.state);
+                    }
+                }
+                _ => {
+                    old.into_iter().for_each(|old| chunk.remove(old));
+                    new.into_iter().for_each(|(new, row)| chunk.insert(new, row, has_key));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a partial update. If it moves a held row to another key, returns the full images, with which the update must be
+    /// sent so that the row is not stale at its new key.
+    fn patch(&mut self, old: u64, before: &Row, image: &PartialRow) -> Result<Option<(Row, Row)>, RowError> {
+        let layout = self.hasher.layout();
+        let is_known = self.hasher.has_key() && !image.has_json_changes(layout)?;
+        let new = self.hasher.identity(&image.overlay(before, layout)?)?;
+        let mut images = None;
+        for chunk in &mut self.chunks {
+            if !is_known && (new != old || chunk.rows.contains_key(&old)) {
+                chunk.mark_outdated();
+            } else if let Some(held) = chunk.take(old) {
+                let after = image.overlay(&held.row, layout)?;
+                if new == old {
+                    chunk.put(old, after, held.state);
+                } else {
+                    images = Some((held.row.detached(), after));
+                }
+            }
+        }
+        if new != old {
+            // If the row may have come from an outdated chunk, it may now be stale at any key.
+            for chunk in self.chunks.iter_mut().filter(|chunk| chunk.is_outdated && images.is_none()) {
+                chunk.chunk.low = None;
+            }
+            for chunk in self.chunks.iter_mut().filter(|chunk| !chunk.is_outdated) {
+                chunk.remove(old);
+                match &images {
+                    Some((_, after)) => chunk.insert(new, after, true),
+                    None => chunk.mark_outdated(),
+                }
+            }
+        }
+        Ok(images)
+    }
+
+    /// Takes the chunks that are due from the front.
+    fn take_due(&mut self, id: SchemaId) -> Vec<ResyncAction> {
+        let mut actions = Vec::new();
+        while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.phase == Phase::Compared) {
+            if chunk.is_outdated {
+                self.chunks.clear();
+                actions.push(ResyncAction::Rewind(id, chunk.chunk.low));
+            } else {
+                actions.extend(chunk.into_steps(self.hasher.has_key()));
+                actions.push(ResyncAction::Complete(id));
+            }
+        }
+        actions
+    }
+}
+
+/// The held chunks of all tables of one stream.
+#[derive(Debug, Default)]
+pub struct HeldChunks {
+    tables: BTreeMap<SchemaId, HeldTable>,
+    unfinished: HashSet<SchemaId>,
+    family: CascadeGraph,
+    salt: u64,
+    next_id: u64,
+}
+
+impl HeldChunks {
+    /// `copy` says which tables are resynchronized. `salt` must be random, because it also distinguishes the answers for this stream
+    /// from late answers for an earlier one.
+    pub fn new(schemas: &[TableSchema], copy: &[CopyRow], salt: u64) -> Self {
+        if !copy.iter().any(CopyRow::is_resyncing) {
+            return Self::default();
+        }
+        let names: HashSet<_> = copy.iter().filter(|row| row.is_compared()).map(|row| &row.table).collect();
+        let held = |(id, table): (SchemaId, &TableSchema)| {
+            let table = HeldTable {
+                hasher: RowHasher::new(&table.on_target(), salt),
+                chunks: VecDeque::new(),
+                pieces: Vec::new(),
+            };
+            (id, table)
+        };
+        let tables = (0..).map(SchemaId).zip(schemas);
+        let unfinished: HashSet<_> = copy.iter().filter(|row| row.is_resyncing()).map(|row| &row.table).collect();
+        Self {
+            unfinished: (tables.clone().filter(|(_, table)| unfinished.contains(&table.name)).map(|(id, _)| id)).collect(),
+            tables: tables.filter(|(_, table)| names.contains(&table.name)).map(held).collect(),
+            family: CascadeGraph::new(schemas),
+            salt,
+            next_id: salt,
+        }
+    }
+
+    /// Whether the chunks of this table are compared instead of sent.
+    pub fn is_compared(&self, table: SchemaId) -> bool {
+        self.tables.contains_key(&table)
+    }
+
+    /// Whether a table has yet to be compared completely.
+    pub fn is_active(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
+    /// Whether no further chunk should be read for now.
+    pub fn is_full(&self) -> bool {
+        let chunks = || self.tables.values().flat_map(|table| &table.chunks);
+        chunks().count() >= HELD_CHUNKS_MAX || chunks().map(|chunk| chunk.bytes).sum::<u64>() >= HELD_BYTES_MAX
+    }
+
+    /// Takes a chunk of a table that `is_compared`. Returns its summary, or `None` if more pieces of a keyless table follow.
+    ///
+    /// # Errors
+    /// A row does not match its table's layout.
+    pub fn hold(&mut self, chunk: Chunk) -> Result<Option<ResyncAction>, RowError> {
+        let Some(table) = self.tables.get_mut(&chunk.table) else {
+            return Ok(None);
+        };
+        table.pieces.extend(chunk.rows);
+        if !table.hasher.has_key() && !chunk.is_last {
+            return Ok(None);
+        }
+        let rows = std::mem::take(&mut table.pieces);
+        self.next_id = self.next_id.wrapping_add(1);
+        let mut sums = vec![0_u64; rows.len().div_ceil(BUCKET_ROWS).max(1)];
+        let mut held = HeldChunk {
+            chunk: ComparedChunk {
+                table: chunk.table,
+                id: self.next_id,
+                salt: self.salt,
+                low: chunk.low,
+                high: chunk.high,
+                buckets: sums.len() as u32,
+            },
+            phase: Phase::Summarized,
+            compared: rows.len() as u64,
+            rows: HashMap::with_capacity(rows.len()),
+            inserted: HashSet::new(),
+            bytes: 0,
+            bytes_max: 0,
+            is_outdated: false,
+        };
+        for row in rows {
+            let hash = table.hasher.hash(&row)?;
+            let sum = &mut sums[bucket_of(hash.identity, held.chunk.buckets)];
+            *sum = sum.wrapping_add(hash.digest);
+            held.put(hash.identity, row, OnTarget::Unknown);
+        }
+        held.bytes_max = held.bytes + held.bytes / 2 + GROWTH_BYTES_MAX;
+        let summary = ResyncAction::Send(held.chunk.clone(), StepContent::Summary(sums));
+        table.chunks.push_back(held);
+        Ok(Some(summary))
+    }
+
+    /// Applies changes of the stream to the held rows. May replace the partial images of a change with full ones.
+    ///
+    /// # Errors
+    /// A row does not match its table's layout.
+    pub fn apply(&mut self, changes: &mut [Change]) -> Result<(), RowError> {
+        if self.tables.is_empty() {
+            return Ok(());
+        }
+        for change in changes {
+            if let Some(table) = self.tables.get_mut(&change.table()).filter(|table| !table.chunks.is_empty()) {
+                table.apply(change)?;
+                let oversized = table.chunks.iter_mut().filter(|chunk| chunk.bytes > chunk.bytes_max);
+                oversized.for_each(HeldChunk::mark_outdated);
+            }
+            if matches!(change, Change::Cascade(_)) {
+                for child in self.family.children(change.table()) {
+                    let chunks = self.tables.get_mut(&child).into_iter().flat_map(|table| &mut table.chunks);
+                    chunks.for_each(HeldChunk::mark_outdated);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the chunks of a table whose resynchronization begins again.
+    pub fn reset(&mut self, id: SchemaId) {
+        if let Some(table) = self.tables.get_mut(&id) {
+            self.unfinished.insert(id);
+            table.chunks.clear();
+        }
+    }
+
+    /// Takes an answer of the sink. An answer for a chunk that has been dropped is ignored.
+    ///
+    /// # Errors
+    /// A row does not match its table's layout.
+    pub fn answer(&mut self, answer: &ResyncAnswer) -> Result<Vec<ResyncAction>, RowError> {
+        for (id, table) in &mut self.tables {
+            let Some(held) = table.chunks.iter_mut().find(|held| held.chunk.id == answer.chunk) else {
+                continue;
+            };
+            match std::mem::replace(&mut held.phase, Phase::Compared) {
+                // Equal rows stay equal, even through changes whose result is unknown here.
+                Phase::Summarized if answer.marked.iter().all(|bits| *bits == 0) => {
+                    held.mark_outdated();
+                    held.is_outdated = false;
+                }
+                Phase::Summarized if !held.is_outdated => {
+                    let rows = held.listing(&answer.marked, &table.hasher)?;
+                    let differing = answer.marked.clone();
+                    let listing = StepContent::Listing { differing, rows };
+                    return Ok(vec![ResyncAction::Send(held.chunk.clone(), listing)]);
+                }
+                Phase::Listed(identities) => held.mark_wanted(&identities, &answer.marked),
+                Phase::Summarized | Phase::Compared => {}
+            }
+            let actions = table.take_due(*id);
+            let is_last = |action: &ResyncAction| matches!(action, ResyncAction::Send(_, StepContent::Rows { is_last: true, .. }));
+            if actions.iter().any(is_last) {
+                self.unfinished.remove(id);
+            }
+            return Ok(actions);
+        }
+        Ok(Vec::new())
+    }
+}

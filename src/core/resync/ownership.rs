@@ -1,0 +1,102 @@
+//! What a job owns in a target table. Everything that deletes rows, drops columns or replaces a table asks this rule
+//! (docs/algorithms/resync.md#ownership).
+
+use crate::core::filter::row_filter::RowFilter;
+use crate::core::schema::TableDefinition;
+use crate::core::table::mapping::RowKind;
+use crate::core::table::schema::TableSchema;
+
+/// Who else writes to a target table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OtherWriters {
+    None,
+    /// Applications at the target's site, whose changes another job replicates back.
+    TargetSite,
+    /// Other source tables, whose filters select other keys.
+    DisjointShards,
+    /// Writers whose rows cannot be told from the job's (`merge = true`).
+    Unknown,
+}
+
+/// The rows that a job may delete because the source does not have them. It may always overwrite a row whose key the source has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum OwnedRows {
+    All,
+    /// The rows for which this SQL condition on the target's columns holds.
+    Matching(String),
+    None,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TableOwnership {
+    pub rows: OwnedRows,
+    pub writers: OtherWriters,
+    /// The columns that only the target has.
+    pub foreign_columns: Vec<String>,
+    /// The indexes that only the target has.
+    pub foreign_indexes: Vec<String>,
+}
+
+impl TableOwnership {
+    /// `table` is the source table with its mapping, and `current` is the target table's real definition. `given` holds the
+    /// definitions that the job has given the target table, or is about to give it.
+    pub(crate) fn new(table: &TableSchema, writers: OtherWriters, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
+        let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
+        let rows = match (writers, filter) {
+            _ if table.keeps_deleted_rows() => OwnedRows::None,
+            (OtherWriters::None, _) | (OtherWriters::TargetSite, None) => OwnedRows::All,
+            (OtherWriters::TargetSite | OtherWriters::DisjointShards, Some(filter)) => {
+                target_condition(table, filter).map_or(OwnedRows::None, OwnedRows::Matching)
+            }
+            (OtherWriters::DisjointShards, None) | (OtherWriters::Unknown, _) => OwnedRows::None,
+        };
+        let columns = current.columns.iter().map(|column| &column.name);
+        let indexes = current.indexes.iter().map(|index| &index.name);
+        Self {
+            rows,
+            writers,
+            foreign_columns: columns
+                .filter(|name| given.iter().all(|given| given.column(name).is_none()))
+                .cloned()
+                .collect(),
+            foreign_indexes: indexes
+                .filter(|name| given.iter().all(|given| given.index(name).is_none()))
+                .cloned()
+                .collect(),
+        }
+    }
+
+    /// Whether every row is the job's, so that it may discard the values of a column.
+    pub(crate) fn has_all_rows(&self) -> bool {
+        self.rows == OwnedRows::All
+    }
+
+    /// Whether the table has no rows or writers besides the job's, so that a staging table may replace it.
+    pub(crate) fn is_sole_writer(&self) -> bool {
+        self.has_all_rows() && self.writers == OtherWriters::None
+    }
+
+    /// Whether deleting a row and inserting it again loses nothing.
+    pub(crate) fn has_all_columns(&self) -> bool {
+        self.foreign_columns.is_empty()
+    }
+}
+
+/// Returns a filter as a condition on the target table; `None` if the target lacks one of its columns, or has it under another name.
+fn target_condition(table: &TableSchema, filter: &str) -> Option<String> {
+    let filter = RowFilter::new(filter, table).ok()?;
+    let mapped = table.map.as_ref().map_or(&[][..], |map| &map.columns);
+    let is_unchanged = |at: usize| {
+        mapped.is_empty()
+            || mapped
+                .iter()
+                .any(|mapped| mapped.at == at && mapped.name == table.columns[at].name)
+    };
+    let has_all = filter.columns_at().all(is_unchanged);
+    has_all.then(|| filter.sql())
+}
+
+/// Whether the job skips inserts or updates, whose absence a resynchronization would undo.
+pub(crate) fn skips_writes(table: &TableSchema) -> bool {
+    table.map.iter().flat_map(|map| &map.skip).any(|kind| *kind != RowKind::Delete)
+}

@@ -1,0 +1,77 @@
+//! The sink's side of a comparison: sees the target's rows of one range, one at a time, and computes the answer to a step.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use crate::core::resync::row_hasher::bucket_of;
+use crate::core::row::image::{bitmap, is_set};
+use crate::core::stream::resync_step::RowHash;
+
+/// Compares the target's rows with a summary.
+#[derive(Clone, Debug)]
+pub(crate) struct SummaryMatch {
+    /// The source's sum minus the target's, for each bucket.
+    balance: Vec<u64>,
+}
+
+impl SummaryMatch {
+    /// `sums` must not be empty.
+    pub(crate) fn new(sums: &[u64]) -> Self {
+        Self { balance: sums.to_vec() }
+    }
+
+    pub(crate) fn add(&mut self, row: RowHash) {
+        let bucket = bucket_of(row.identity, self.balance.len() as u32);
+        self.balance[bucket] = self.balance[bucket].wrapping_sub(row.digest);
+    }
+
+    /// Returns the bitmap of the buckets that differ.
+    pub(crate) fn answer(&self) -> Bytes {
+        bitmap(self.balance.len(), |at| self.balance[at] != 0)
+    }
+}
+
+/// Compares the target's rows with a listing.
+#[derive(Clone, Debug)]
+pub(crate) struct ListingMatch<'a> {
+    buckets: u32,
+    differing: &'a [u8],
+    rows: &'a [RowHash],
+    /// For each identity, the indexes in `rows` that no row of the target has claimed yet.
+    unclaimed: HashMap<u64, Vec<usize>>,
+    is_equal: Vec<bool>,
+}
+
+impl<'a> ListingMatch<'a> {
+    pub(crate) fn new(buckets: u32, differing: &'a [u8], rows: &'a [RowHash]) -> Self {
+        let mut unclaimed: HashMap<u64, Vec<usize>> = HashMap::new();
+        for (at, row) in rows.iter().enumerate() {
+            unclaimed.entry(row.identity).or_default().push(at);
+        }
+        Self {
+            buckets,
+            differing,
+            rows,
+            unclaimed,
+            is_equal: vec![false; rows.len()],
+        }
+    }
+
+    /// Records a row of the target. Returns true if the source does not have it.
+    pub(crate) fn is_surplus(&mut self, row: RowHash) -> bool {
+        if !is_set(self.differing, bucket_of(row.identity, self.buckets)) {
+            return false;
+        }
+        let Some(at) = self.unclaimed.get_mut(&row.identity).and_then(Vec::pop) else {
+            return true;
+        };
+        self.is_equal[at] = self.rows[at].digest == row.digest;
+        false
+    }
+
+    /// Returns the bitmap of the listed rows that the target lacks, or has with other values.
+    pub(crate) fn answer(&self) -> Bytes {
+        bitmap(self.rows.len(), |at| !self.is_equal[at])
+    }
+}

@@ -1,0 +1,137 @@
+//! The target tables that are being resynchronized, and which of their rows may give way to a row that is written
+//! (docs/algorithms/resync.md#unique).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::core::resync::definition::has_same_order;
+use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
+use crate::core::row::change::Key;
+use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::mysql::error::Error;
+use crate::mysql::schema::inspect;
+use crate::mysql::sink::committer::Committer;
+use crate::mysql::sink::tables::shared;
+use crate::mysql::source::chunks::key_range;
+
+#[derive(Clone, Debug)]
+pub(crate) struct StaleTable {
+    /// The result of `TableSchema::on_target`.
+    pub table: Arc<TableSchema>,
+    pub ownership: TableOwnership,
+    /// Whether a key range selects the same rows as on the source.
+    pub is_ordered: bool,
+    /// The condition for rows that come after the chunks written so far.
+    unwritten: String,
+    /// The condition for rows that come after the chunks summarized so far.
+    unsummarized: String,
+}
+
+/// Which rows a written row may displace, as SQL conditions.
+#[derive(Clone, Debug)]
+pub(crate) struct Displacement {
+    /// Whether an insert may overwrite a row with the same key.
+    pub may_overwrite: bool,
+    /// The rows that may be deleted because they have one of its unique values.
+    pub deletable: String,
+    /// The rows whose deletion does not affect a comparison in progress.
+    pub unsummarized: String,
+}
+
+impl StaleTable {
+    /// Reads what the target has now.
+    pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
+        let (owner, _, progress) = committer.split();
+        let source = progress.table(id)?;
+        let table = source.on_target().into_owned();
+        let current = inspect::definition(owner.control(), &table.name).await?.unwrap_or_default();
+        let writers = shared::writers(owner, &progress.get().tables, source).await?;
+        let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
+            None => "TRUE".to_owned(),
+            cursor => rows_after(&table, cursor.as_ref())?,
+        };
+        Ok(Self {
+            ownership: TableOwnership::new(source, writers, &current, &[&table.definition]),
+            is_ordered: has_same_order(&table, &current),
+            table: Arc::new(table),
+            unsummarized: unwritten.clone(),
+            unwritten,
+        })
+    }
+
+    /// Records that the chunk that ends at `high` has been summarized.
+    pub(crate) fn set_summarized(&mut self, high: Option<&Key>) -> Result<(), Error> {
+        self.unsummarized = rows_after(&self.table, high)?;
+        Ok(())
+    }
+
+    /// Records that the chunk that ends at `high` is being written.
+    pub(crate) fn set_written(&mut self, high: Option<&Key>) -> Result<(), Error> {
+        self.unwritten = rows_after(&self.table, high)?;
+        Ok(())
+    }
+
+    /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
+    pub(crate) fn owned_rows(&self) -> &str {
+        match &self.ownership.rows {
+            OwnedRows::Matching(condition) => condition,
+            OwnedRows::All | OwnedRows::None => "TRUE",
+        }
+    }
+
+    /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
+    pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
+        let ownership = &self.ownership;
+        let may_delete = ownership.rows != OwnedRows::None;
+        // A row that was written at the target's site may not have reached the source yet.
+        let is_restorable = self.is_ordered && ownership.has_all_columns() && ownership.writers != OtherWriters::TargetSite;
+        Displacement {
+            may_overwrite: may_delete || is_compared,
+            deletable: if may_delete && is_restorable {
+                format!("({}) AND ({})", self.unwritten, self.owned_rows())
+            } else {
+                "FALSE".to_owned()
+            },
+            unsummarized: self.unsummarized.clone(),
+        }
+    }
+}
+
+/// Returns the condition for the rows after a chunk. `high` is `None` for the last chunk.
+fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> {
+    match (&table.key, high) {
+        (Some(key), Some(_)) => key_range::condition(table, key, high, None),
+        _ => Ok("FALSE".to_owned()),
+    }
+}
+
+/// Valid for one stream, and until the tables' definitions change.
+#[derive(Debug, Default)]
+pub(crate) struct StaleTables {
+    tables: HashMap<SchemaId, StaleTable>,
+    is_void: bool,
+}
+
+impl StaleTables {
+    pub(crate) async fn get(&mut self, committer: &mut Committer, id: SchemaId) -> Result<&mut StaleTable, Error> {
+        if !self.tables.contains_key(&id) {
+            self.tables.insert(id, StaleTable::load(committer, id).await?);
+        }
+        Ok(self.tables.get_mut(&id).expect("it was just inserted"))
+    }
+
+    /// Forgets a table whose resynchronization has ended or begins again.
+    pub(crate) fn forget(&mut self, id: SchemaId) {
+        self.tables.remove(&id);
+    }
+
+    /// Records that a row was deleted from a range that has been summarized.
+    pub(crate) fn invalidate(&mut self) {
+        self.is_void = true;
+    }
+
+    /// Whether the comparisons in progress may be wrong, so that the sink must subscribe again.
+    pub(crate) fn is_void(&self) -> bool {
+        self.is_void
+    }
+}

@@ -1,0 +1,322 @@
+//! Compares the steps of a resynchronization with the target's rows (docs/algorithms/resync.md).
+//!
+//! `applier` passes in each step when everything before it is committed. Rows are read on a connection of their own, one at a
+//! time, and a read yields to other users of the table.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use crate::core::job::spec::DatabaseSpec;
+use crate::core::resync::ownership::OwnedRows;
+use crate::core::resync::row_hasher::RowHasher;
+use crate::core::resync::target_range::{ListingMatch, SummaryMatch};
+use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::key::key_of;
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncCounts, ResyncStep, RowHash, StepContent};
+use crate::mysql::canonical;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::sink::conflicts::stale_tables::StaleTable;
+use crate::mysql::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
+use crate::mysql::sink::target::Target;
+use crate::mysql::source::chunks::chunk_reader::{ChunkReader, force_index};
+use crate::mysql::source::chunks::key_range;
+use crate::mysql::source::session::check_server;
+
+/// Rows per query when a range is read. It exceeds the rows of a chunk, so that one query normally suffices.
+const PAGE_ROWS: usize = 60_000;
+
+/// Maximum bytes of the target's rows that are kept in memory for one transaction.
+const ROWS_BYTES_MAX: u64 = 4 << 20;
+
+/// Pause before a read is repeated that has yielded to other sessions.
+const YIELD_DELAY: Duration = Duration::from_millis(200);
+
+/// Lives as long as one stream.
+#[derive(Debug)]
+pub(crate) struct Comparer {
+    endpoint: DatabaseSpec,
+    /// `None` while no table is being resynchronized.
+    reader: Option<ChunkReader>,
+    /// The surplus rows of the chunks that have been listed but not written yet.
+    counts: HashMap<u64, ResyncCounts>,
+}
+
+/// The state of reading a range, which is rolled back if a query has to be repeated.
+#[derive(Clone)]
+struct Page<T> {
+    state: T,
+    /// The last row that was read. The next page begins after its key.
+    last: Option<Row>,
+    rows: usize,
+    /// Whether the page ended early, because the visitor could take no more rows.
+    is_cut: bool,
+}
+
+/// A listing, and the surplus rows found for it.
+#[derive(Clone)]
+struct Surplus<'a> {
+    listing: ListingMatch<'a>,
+    rows: Vec<Row>,
+    bytes: u64,
+    left: u64,
+}
+
+impl Comparer {
+    pub(crate) fn new(endpoint: DatabaseSpec) -> Self {
+        Self {
+            endpoint,
+            reader: None,
+            counts: HashMap::new(),
+        }
+    }
+
+    /// Carries out a step, and returns the answer if it has one. Nothing may be in flight.
+    pub(crate) async fn apply(&mut self, step: &ResyncStep, target: &mut Target) -> Result<Option<ResyncAnswer>, Error> {
+        let chunk = &step.chunk;
+        let stale = target.resolver().stale_table(chunk.table, |stale| match step.content {
+            StepContent::Summary(_) => stale.set_summarized(chunk.high.as_ref()),
+            StepContent::Listing { .. } => Ok(()),
+            StepContent::Rows { .. } => stale.set_written(chunk.high.as_ref()),
+        });
+        let stale = stale.await?;
+        let marked = match &step.content {
+            StepContent::Summary(sums) => self.compare_summary(chunk, sums, &stale, target).await?,
+            StepContent::Listing { differing, rows } => {
+                let listing = ListingMatch::new(chunk.buckets, differing, rows);
+                self.compare_listing(step, listing, &stale, target).await?
+            }
+            StepContent::Rows { rows, compared, is_last } => {
+                let changes = self.changes_for(chunk, rows, &stale, target).await?;
+                let mut counts = self.counts.remove(&chunk.id).unwrap_or_default();
+                counts.written = changes.iter().filter(|change| change.images().1.is_some()).count() as u64;
+                let advance = |row: &mut CopyRow| {
+                    row.cursor = chunk.high.clone().or(row.cursor.take());
+                    row.rows += compared;
+                    row.is_done = *is_last;
+                    row.resync.add(counts);
+                };
+                target.resolver().write_compared(step, &changes, advance).await?;
+                if *is_last {
+                    self.reader = None;
+                }
+                return Ok(None);
+            }
+        };
+        Ok(Some(ResyncAnswer { chunk: chunk.id, marked }))
+    }
+
+    async fn compare_summary(
+        &mut self,
+        chunk: &ComparedChunk,
+        sums: &[u64],
+        stale: &StaleTable,
+        target: &mut Target,
+    ) -> Result<Bytes, Error> {
+        let mut summary = SummaryMatch::new(sums);
+        let mut low = Some(chunk.low.clone());
+        let visit = |summary: &mut SummaryMatch, _: &Row, hash| {
+            summary.add(hash);
+            true
+        };
+        while let Some(from) = low {
+            (summary, low) = self.read_page(chunk, from, stale, target, summary, visit).await?;
+        }
+        Ok(summary.answer())
+    }
+
+    /// Deletes the surplus rows that the job owns, and returns the answer.
+    async fn compare_listing(
+        &mut self,
+        step: &ResyncStep,
+        listing: ListingMatch<'_>,
+        stale: &StaleTable,
+        target: &mut Target,
+    ) -> Result<Bytes, Error> {
+        let chunk = &step.chunk;
+        let may_delete = stale.ownership.rows != OwnedRows::None;
+        let visit = |found: &mut Surplus<'_>, row: &Row, hash| {
+            if !found.listing.is_surplus(hash) {
+                return true;
+            }
+            if may_delete {
+                found.bytes += row.memory_bytes();
+                found.rows.push(row.clone());
+            } else {
+                found.left += 1;
+            }
+            found.bytes < ROWS_BYTES_MAX
+        };
+        let mut found = Surplus {
+            listing,
+            rows: Vec::new(),
+            bytes: 0,
+            left: 0,
+        };
+        // A keyless table has no pages, and is read again from the start after each batch of deletes.
+        let unread = stale.table.key.is_none().then(|| found.clone());
+        let mut deleted = 0;
+        let mut low = Some(chunk.low.clone());
+        while let Some(from) = low {
+            (found, low) = self.read_page(chunk, from, stale, target, found, visit).await?;
+            let table = chunk.table;
+            let deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
+            found.bytes = 0;
+            if !deletes.is_empty() {
+                target.resolver().require_ownership(table).await?;
+                target.resolver().write_compared(step, &deletes, |_| ()).await?;
+                deleted += deletes.len() as u64;
+            }
+            if let (Some(unread), Some(_)) = (&unread, &low) {
+                found = unread.clone();
+            }
+        }
+        let counts = ResyncCounts {
+            written: 0,
+            deleted,
+            left: found.left,
+        };
+        self.counts.insert(chunk.id, counts);
+        Ok(found.listing.answer())
+    }
+
+    /// Passes the target's rows in the chunk's range after `low` to `visit`, until it returns false or the page is full. Returns the
+    /// new state, and the lower bound of the next page if there is one.
+    async fn read_page<T: Clone>(
+        &mut self,
+        chunk: &ComparedChunk,
+        low: Option<Key>,
+        stale: &StaleTable,
+        target: &mut Target,
+        state: T,
+        visit: impl Fn(&mut T, &Row, RowHash) -> bool,
+    ) -> Result<(T, Option<Option<Key>>), Error> {
+        // If the range may select other rows than on the source, it counts as empty. All rows are then sent and looked up by key.
+        if !stale.is_ordered {
+            return Ok((state, None));
+        }
+        let table = &stale.table;
+        let rest = match &table.key {
+            None => format!("{} WHERE {}", quote::table(&table.name), stale.owned_rows()),
+            Some(key) => format!(
+                "{} WHERE {} AND ({}) ORDER BY {} LIMIT {PAGE_ROWS}",
+                force_index(table, key),
+                key_range::condition(table, key, low.as_ref(), chunk.high.as_ref())?,
+                stale.owned_rows(),
+                key_range::columns(table, key).join(", ")
+            ),
+        };
+        let hasher = RowHasher::new(table, chunk.salt);
+        let page = Page {
+            state,
+            last: None,
+            rows: 0,
+            is_cut: false,
+        };
+        let page = self
+            .read(stale, &rest, target, page, |page, row| {
+                page.is_cut = !visit(&mut page.state, &row, hasher.hash(&row).expect("the row was built from this layout"));
+                page.rows += 1;
+                page.last = Some(row);
+                !page.is_cut
+            })
+            .await?;
+        let has_more = page.is_cut || table.key.is_some() && page.rows == PAGE_ROWS;
+        let next = page.last.filter(|_| has_more).map(|row| key_of(table, hasher.layout(), &row));
+        let next = next.transpose().map_err(|error| Error::bad_row(&table.name, error))?;
+        Ok((page.state, next))
+    }
+
+    /// Returns the changes that give the target these rows.
+    async fn changes_for(
+        &mut self,
+        chunk: &ComparedChunk,
+        rows: &[Row],
+        stale: &StaleTable,
+        target: &mut Target,
+    ) -> Result<Vec<Change>, Error> {
+        let table = chunk.table;
+        let insert = |after: &Row| Change::Insert {
+            table,
+            after: after.clone(),
+        };
+        let Some(key) = &stale.table.key else {
+            return Ok(rows.iter().map(insert).collect());
+        };
+        let sql = TableSql::clone(&target.tables().get(table)?.sql);
+        let hasher = RowHasher::new(&stale.table, chunk.salt);
+        let bad_row = |error| Error::bad_row(&stale.table.name, error);
+        let mut deletes = Vec::new();
+        let mut writes = Vec::new();
+        let mut bytes = 0;
+        for rows in rows.chunks(DISJUNCTS_MAX) {
+            let keys: Vec<String> = rows.iter().map(|row| sql.key_condition(row)).collect::<Result<_, _>>()?;
+            let rest = format!("{} WHERE {}", force_index(&stale.table, key), keys.join(" OR "));
+            // A row that is not read for lack of memory is overwritten when its insert fails.
+            let (found, total) = self
+                .read(stale, &rest, target, (Vec::new(), bytes), |(found, total), row| {
+                    *total += row.memory_bytes();
+                    found.push(row);
+                    *total < 4 * ROWS_BYTES_MAX
+                })
+                .await?;
+            bytes = total.min(3 * ROWS_BYTES_MAX);
+            let identified = found.into_iter().map(|row| Ok((hasher.identity(&row)?, row)));
+            let mut found: HashMap<u64, Row> = identified.collect::<Result<_, _>>().map_err(bad_row)?;
+            for after in rows {
+                let hash = hasher.hash(after).map_err(bad_row)?;
+                match found.remove(&hash.identity) {
+                    Some(before) if hasher.hash(&before).map_err(bad_row)? == hash => {}
+                    // Rows may have exchanged their unique values, so remove them all before any is written.
+                    Some(before) if sql.table().changes_unique_value(&before, after).map_err(bad_row)? => {
+                        if stale.ownership.has_all_columns() {
+                            deletes.push(Change::Delete { table, before });
+                        }
+                        writes.push(insert(after));
+                    }
+                    Some(before) => writes.push(Change::Update {
+                        table,
+                        before,
+                        after: after.clone(),
+                    }),
+                    None => writes.push(insert(after)),
+                }
+            }
+        }
+        deletes.extend(writes);
+        Ok(deletes)
+    }
+
+    /// Runs `SELECT … FROM rest`, and passes each row to `visit` until it returns false.
+    async fn read<T: Clone>(
+        &mut self,
+        stale: &StaleTable,
+        rest: &str,
+        target: &mut Target,
+        initial: T,
+        visit: impl Fn(&mut T, Row) -> bool,
+    ) -> Result<T, Error> {
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            None => self.reader.insert(ChunkReader::open(&self.endpoint).await?),
+        };
+        check_server(reader.address(), reader.server_uuid(), target.committer().owner().server_uuid())?;
+        let table = &stale.table;
+        let sql = format!(
+            "SELECT {} FROM {rest}",
+            canonical::select_written(table, reader.session().flavor())
+        );
+        loop {
+            let mut state = initial.clone();
+            let reading = reader.scan(table, sql.clone(), |row| visit(&mut state, row));
+            if target.committer().with_heartbeats(reading).await?? {
+                return Ok(state);
+            }
+            sleep(YIELD_DELAY).await;
+        }
+    }
+}

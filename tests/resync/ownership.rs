@@ -1,0 +1,110 @@
+//! Rows, columns and indexes that a job does not own survive a resynchronization.
+
+use super::{await_up_to_date, counts, resync};
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+
+/// Alters `t` as gh-ost does, which omits the rows that violate a new unique key.
+fn alter_online(cluster: &TestCluster, clause: &str) {
+    cluster.on_source(&[
+        "create /* gh-ost */ table {}._t_gho like {}.t",
+        &format!("alter /* gh-ost */ table {{}}._t_gho {clause}"),
+        "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t order by id",
+        "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+        "drop /* gh-ost */ table {}._t_del",
+    ]);
+}
+
+fn unique_keys(cluster: &TestCluster) -> u64 {
+    cluster.target_number(
+        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND table_name = 't' AND NOT non_unique",
+    )
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn unsafe_change_keeps_truncated_rows_and_target_only_columns_and_indexes() {
+    let mut cluster = TestCluster::builder("resynckept").tables(&["t"]).one_peer().build();
+    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD note INT, ADD KEY own (note)"]);
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')",
+        "TRUNCATE {}.t",
+        "INSERT INTO {}.t VALUES (3, 'c')",
+    ]);
+    cluster.await_rows(servers().target, "1a,2b,3c");
+    cluster.on_target(&["UPDATE {}.t SET note = id", "UPDATE {}.t SET v = 'stale' WHERE id = 3"]);
+    alter_online(&cluster, "ADD UNIQUE (v(5))");
+    let status = await_up_to_date(&cluster, &cluster.job.name);
+    assert_eq!(counts(&status, "t"), [1, 0, 2]);
+    cluster.await_rows(servers().target, "1a,2b,3c");
+    assert_eq!(cluster.target_number("SELECT SUM(note) FROM {}.t FORCE INDEX (own)"), 6);
+    assert_eq!(unique_keys(&cluster), 2);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn archive_receives_rows_that_are_deleted_before_the_comparison() {
+    let mut cluster = TestCluster::builder("resyncarchive").tables(&["t"]).one_peer().build();
+    cluster.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    cluster.start_job();
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (9, 'z')", "DELETE FROM {}.t WHERE id = 9"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.job_command("resume");
+    await_up_to_date(&cluster, &cluster.job.name);
+    cluster.await_rows(servers().target, "1a,9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn shard_deletes_only_rows_in_its_own_range() {
+    let mut cluster = TestCluster::builder("resyncshards").one_peer().build();
+    for (table, filter) in [("low", "id < 10"), ("high", "id >= 10")] {
+        cluster.on_source(&[&format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)")]);
+        let rule = format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nwhere = \"{filter}\"\nto = {{ table = \"t\" }}\n");
+        cluster.job.extra += &cluster.expand(&rule);
+    }
+    cluster.on_source(&["INSERT INTO {}.low VALUES (1, 'a')", "INSERT INTO {}.high VALUES (11, 'k')"]);
+    cluster.start_job();
+    cluster.on_target(&["UPDATE {}.t SET v = 'x'", "INSERT INTO {}.t VALUES (2, 'x'), (12, 'x')"]);
+    let status = resync(&cluster, &cluster.job.name, &["--table", "{}.low"]);
+    assert_eq!(counts(&status, "low"), [1, 1, 0]);
+    cluster.await_rows(servers().target, "1a,11x,12x");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn pair_keeps_writes_in_transit_and_follows_an_unsafe_change() {
+    let sites = TestCluster::builder("resyncpair").site_tables().one_peer().build();
+    for (from, start) in [(0, "snapshot"), (1, "now")] {
+        let sink = format!("loop = \"guard\"\nreverse_job = \"{}-{from}\"", 1 - from);
+        sites.start_job_from(&sites.site_job_file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
+    }
+    sites.on_site(0, &["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'c')"]);
+    sites.settle();
+    sites.cli(&["stop", "1-0", "--fence"]);
+    sites.on_site(
+        1,
+        &[
+            "UPDATE {}.t SET v = 'new' WHERE id = 1",
+            "DELETE FROM {}.t WHERE id = 2",
+            "INSERT INTO {}.t VALUES (5, 'e')",
+            "SET sql_log_bin = 0",
+            "UPDATE {}.t SET v = 'stale' WHERE id = 3",
+            "INSERT INTO {}.t VALUES (6, 'stale')",
+        ],
+    );
+    sites.assert_refused(&["resync", "0-1", "--yes"], "--wins source");
+    resync(&sites, "0-1", &["--wins", "source"]);
+    sites.await_rows(sites.servers[1], "1new,3c,4c,5e");
+    sites.cli(&["resume", "1-0"]);
+    sites.settle();
+
+    alter_online(&sites, "ADD UNIQUE (v(5))");
+    await_up_to_date(&sites, "0-1");
+    sites.settle();
+    sites.await_rows(sites.servers[1], "1new,3c,5e");
+    assert_eq!(unique_keys(&sites), 2);
+}

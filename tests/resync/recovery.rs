@@ -1,0 +1,77 @@
+//! `peer resync` lets a failed job continue, whatever has stopped it.
+
+use std::time::Duration;
+
+use super::{counts, resync};
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[test]
+#[ignore = "needs MySQL"]
+fn job_continues_after_its_source_was_reset() {
+    let cluster = TestCluster::builder("resyncreset").private_source(&[]).tables(&["t"]).one_peer().start();
+    let job = &cluster.job.name;
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
+    cluster.await_caught_up(&["t"]);
+    cluster.cli(&["stop", job, "--fence"]);
+    let executed = cluster.source_text("SELECT @@gtid_executed");
+    let reset = cluster.runtime.block_on(cluster.source.adapt_sql("RESET BINARY LOGS AND GTIDS"));
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 1", "ALTER TABLE {}.t ADD n INT", &reset]);
+    cluster.on_source(&["UPDATE {}.t SET v = 'x' WHERE id = 2"]);
+    while cluster.source_text(&format!("SELECT GTID_SUBSET('{executed}', @@gtid_executed)")) == "0" {
+        cluster.on_source(&["BEGIN", "INSERT INTO {}.t (id) VALUES (0)", "DELETE FROM {}.t WHERE id = 0", "COMMIT"]);
+    }
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1323");
+
+    let preview = cluster.refusal(&["resync", job, "--dry-run"]);
+    assert!(preview.contains("`n`"), "{preview}");
+    cluster.await_rows(servers().target, "1a,2b,3c");
+
+    let status = resync(&cluster, job, &[]);
+    assert_eq!(counts(&status, "t"), [1, 1, 0]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (4, 'd', 4)"]);
+    cluster.await_caught_up(&["t"]);
+    cluster.await_same_schema(LIMIT);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn each_loss_of_progress_needs_its_own_command() {
+    let cluster = TestCluster::streaming("resynclost", &["t"]);
+    let job = &cluster.job.name;
+    for id in [1, 2] {
+        cluster.cli(&["stop", job, "--fence"]);
+        cluster.on_target(&[&format!("DROP SCHEMA {}", cluster.schema.meta), "INSERT INTO {}.t VALUES (9, 'x')"]);
+        cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]);
+        cluster.job_command("resume");
+        cluster.await_failure("PEER1324");
+        assert_eq!(counts(&resync(&cluster, job, &[]), "t"), [1, 1, 0]);
+        cluster.await_caught_up(&["t"]);
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn dropped_table_and_unlogged_column_are_restored() {
+    let cluster = TestCluster::streaming("resyncdropped", &["t"]);
+    let job = &cluster.job.name;
+    cluster.on_target(&["DROP TABLE {}.t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_state("failed");
+    resync(&cluster, job, &["--table", "{}.t"]);
+    cluster.await_caught_up(&["t"]);
+
+    cluster.on_source(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE {}.t ADD n INT DEFAULT 7, ADD KEY (n)",
+        "SET sql_log_bin = 1",
+        "INSERT INTO {}.t VALUES (2, 'b', 2)",
+    ]);
+    cluster.await_state("failed");
+    resync(&cluster, job, &[]);
+    cluster.await_caught_up(&["t"]);
+    cluster.await_same_schema(LIMIT);
+}
