@@ -176,6 +176,34 @@ fn verify_compares_definitions_generated_columns_and_finished_copies() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn verify_compares_rows_larger_than_a_packet_or_fails() {
+    const FLAGS: &[&str] = &["--max-allowed-packet=1M"];
+    let mut cluster = TestCluster::builder("packet").private_source(FLAGS).one_peer().build();
+    let (source, target) = (cluster.source, servers::start("packetsink", FLAGS));
+    let texts: Vec<String> = (0..20).map(|n| format!("t{n} TEXT")).collect();
+    let texts = texts.join(", ");
+    cluster.on_source(&[&format!(
+        "CREATE TABLE {{}}.t (id INT PRIMARY KEY, v VARBINARY(30000), {texts})"
+    )]);
+    cluster.submit_other("packet", (source, target), "\"snapshot\"", "", &[]);
+    cluster.await_state("streaming");
+    for (server, letter) in [(source, 'a'), (target, 'b')] {
+        let texts = ", REPEAT('x', 65535)".repeat(20);
+        let insert = format!("INSERT INTO {{}}.t VALUES (1, REPEAT('{letter}', 30000){texts})");
+        cluster.run(&server, &["SET sql_log_bin = 0", &insert]);
+    }
+    cluster.assert_refused(&["verify", "packet"], "\"different\"");
+
+    for server in [source, target] {
+        cluster.run(&server, &["SET GLOBAL max_allowed_packet = 32768"]);
+    }
+    cluster.peers.restart_all();
+    cluster.await_status("it is up to date", |status| status["caught_up"] == true);
+    cluster.assert_refused(&["verify", "packet"], "max_allowed_packet");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn keyless_table_verifies_under_steady_inserts() {
     let mut cluster = TestCluster::builder("bag").tables(&["t"]).build();
     let fill =

@@ -446,7 +446,7 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
 fn is_text(column: &Column) -> bool {
     matches!(
         column.kind,
-        ColumnKind::Char { .. } | ColumnKind::VarChar { .. } | ColumnKind::Text { length_bytes: 0..=2 }
+        ColumnKind::Char { .. } | ColumnKind::VarChar { .. } | ColumnKind::Text { length_bytes: 0..=1 }
     )
 }
 
@@ -465,9 +465,9 @@ fn value_text(column: &Column, flavor: Flavor, ignores_zero_fractions: bool) -> 
                 .fold(text, |text, end| format!("REPLACE({text}, '.0{end}', '{end}')"));
             format!("SHA2({text}, 256)")
         }
-        // Hash large values, because concatenating several of them could exceed the server's limit and yield NULL.
+        // Hash large values, because concatenating several of them could exceed `max_allowed_packet`.
         ColumnKind::Geometry | ColumnKind::Json | ColumnKind::Vector => format!("SHA2({name}, 256)"),
-        ColumnKind::Text { length_bytes } if length_bytes > 2 => format!("SHA2({name}, 256)"),
+        ColumnKind::Text { length_bytes } if length_bytes > 1 => format!("SHA2({name}, 256)"),
         // Hash or hex-encode binary values, because they may contain the separator.
         ColumnKind::Blob { .. } => format!("SHA2({name}, 256)"),
         ColumnKind::VarBinary { .. } => format!("HEX({name})"),

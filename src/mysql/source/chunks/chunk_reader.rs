@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, ServerError};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -224,8 +224,23 @@ impl ChunkReader {
 
     /// Runs a query that scans a table and has a small result. Returns `None` if other sessions were waiting for the table; the
     /// caller retries.
+    ///
+    /// # Errors
+    /// The query failed, or one of its expressions exceeded `max_allowed_packet`. The server only warns about that, and continues
+    /// with NULL, which would make different rows look equal.
     pub async fn query(&mut self, table: &TableName, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
-        let asking = async |conn: &mut Conn| conn.exec(sql, ()).await;
+        const RESULT_TOO_LARGE: u16 = 1301;
+        let asking = async |conn: &mut Conn| {
+            let rows = conn.exec(sql, ()).await?;
+            if conn.get_warnings() > 0 {
+                let warnings: Vec<(String, u16, String)> = conn.query("SHOW WARNINGS").await?;
+                if let Some((_, code, message)) = warnings.into_iter().find(|(_, code, _)| *code == RESULT_TOO_LARGE) {
+                    let state = "HY000".to_owned();
+                    return Err(ServerError { code, message, state }.into());
+                }
+            }
+            Ok(rows)
+        };
         self.run_yielding(table, "a comparison of rows", asking).await
     }
 
