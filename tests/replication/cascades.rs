@@ -120,6 +120,30 @@ fn unlogged_cascades_apply_on_a_target_with_sql_layer_foreign_keys() {
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.g"), 2);
 }
 
+#[test]
+#[ignore = "needs MySQL"]
+fn adding_the_parent_repairs_a_job_that_failed_on_a_new_cascade() {
+    let cluster = TestCluster::builder("newparent")
+        .tables(&["p", "c"])
+        .private_source(&["--innodb_native_foreign_keys=ON"])
+        .one_peer()
+        .build();
+    cluster.submit_tables(&["c"]);
+    cluster.await_state("streaming");
+    cluster.on_source(&[
+        "ALTER TABLE {}.c ADD up INT, ADD FOREIGN KEY (up) REFERENCES {}.p (id) ON DELETE CASCADE",
+        "INSERT INTO {}.p VALUES (1, 'x'), (2, 'x'), (3, 'x')",
+        "INSERT INTO {}.c VALUES (1, 'x', 1), (2, 'x', 2), (3, 'x', 3)",
+        "DELETE FROM {}.p WHERE id = 1",
+    ]);
+    cluster.await_failure("PEER1315");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    cluster.await_state("streaming");
+    cluster.on_source(&["DELETE FROM {}.p WHERE id = 2"]);
+    cluster.await_equal(LIMIT);
+}
+
 /// Submits a job over these tables to a target of the test's own.
 fn submit_to(cluster: &TestCluster, target: &Server, tables: &[&str]) {
     let path = cluster.file_of(tables);

@@ -242,8 +242,9 @@ impl InterleaveStage {
         Ok(())
     }
 
-    /// Starts a scope lookup if the job's table selection has changed. If a table is leaving the job, a new stream waits for the
-    /// lookup first, because that table's next change may have caused the previous stream to fail.
+    /// Starts a scope lookup if the job's table selection has changed. If a table is leaving the job, or the parent of a
+    /// cascading foreign key is joining it, a new stream waits for the lookup first, because that table may have caused the
+    /// previous stream to fail.
     fn follow_scope(&mut self, is_beginning: bool) {
         let InterleaveArgs {
             spec,
@@ -258,9 +259,13 @@ impl InterleaveStage {
         (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
         if let Some(next) = next.filter(|next| **next != scope) {
             let is_awaited = |effect| effect == ScopeEffect::CopiedAgain || is_beginning && effect == ScopeEffect::Leaves;
+            let gains_parent = |table: &TableSchema| {
+                let mut cascades = table.cascades.iter();
+                is_beginning && cascades.any(|cascade| scope.effect(&next, &cascade.parent) == Some(ScopeEffect::Comes))
+            };
             self.awaits_lookup = tables
                 .iter()
-                .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited));
+                .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited) || gains_parent(table));
             let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
             let lookup = ScopeLookup::begin(
                 spec.clone(),

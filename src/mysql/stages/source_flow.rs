@@ -25,7 +25,7 @@ use crate::core::check::guard_context::GuardContext;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::job::status::{DefinitionProgress, DurablePosition, SentTotals, SourceStatus};
-use crate::core::scope::job_scope::JobScope;
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
@@ -46,6 +46,7 @@ use crate::mysql::schema::cascades;
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session::{self, check_server};
+use crate::mysql::source::tables;
 use crate::mysql::stages::change_reader::{ChangeReader, IdleSource};
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::image_minimizer::ImageMinimizer;
@@ -279,17 +280,29 @@ impl SourceStages<'_> {
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
         let is_fresh = progress.is_fresh();
+        // Check the job as a pending update will leave it, because the update may remove the cause of a failure. The stream
+        // applies such an update first (`interleave_stage`), and the next subscription checks the tables that it affects.
+        let scope = self.spec.scope();
+        let next_scope = progress.next_scope.clone();
+        let updated = self.spec.with_scope(next_scope.as_deref().unwrap_or(&scope));
+        let is_unaffected = |table: &&TableSchema| {
+            let effect = next_scope.as_ref().and_then(|next| scope.effect(next, &table.name));
+            effect.is_none_or(|effect| effect == ScopeEffect::Stays)
+        };
         if is_fresh {
             prerequisites::source(&mut session, &self.spec).await?;
         } else {
-            log_coverage::require(&mut session, &self.spec).await?;
+            log_coverage::require(&mut session, &updated).await?;
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
         let Some(mut start) = self.start_or_restart(&mut session, progress).await? else {
             session.close().await;
             return std::future::pending().await;
         };
-        source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &*self.guard).await?;
+        let unaffected: Vec<TableSchema> = start.tables.iter().filter(is_unaffected).cloned().collect();
+        tables::check_cascades(&mut session, &updated, &unaffected).await?;
+        source_start::check_circular(&mut session, &updated, &unaffected, &start.target_uuid, &*self.guard).await?;
+        drop(unaffected);
         self.watches.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {

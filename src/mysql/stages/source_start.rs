@@ -238,7 +238,6 @@ async fn resume_from_progress(
         relay::verify(log, &logged, progress.executed.gtids()).await?;
     }
     check_retained(session, progress.executed.gtids(), source.relay.as_ref()).await?;
-    tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
     items.extend(skipped);
