@@ -121,6 +121,41 @@ fn p3_jobs_follow_a_database_group_to_its_new_primary() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p1_keyless_rows_are_not_repeated_on_a_new_primary_with_an_older_position() {
+    let _restore = RestoreWritable;
+    let sites = &WithReplica::new("stale").0;
+    let [first, _, second] = [0, 1, 2].map(|site| sites.servers[site]);
+    sites.on_site(0, &["DROP TABLE {}.bag"]);
+    sites.on_site(1, &["CREATE DATABASE IF NOT EXISTS {}", "CREATE TABLE {}.bag (n INT)"]);
+    let members = format!("m1=127.0.0.1:{},m2=127.0.0.1:{}", first.port, second.port);
+    sites.cli(&["group", "set", "db", "--members", &members, "--primary", "m1"]);
+    let file = sites.site_job_file_with((1, ""), (0, ""), "table = \"bag\"");
+    sites.use_root_login(&file);
+    let text = std::fs::read_to_string(&file).unwrap();
+    let address = format!("\"127.0.0.1\"\nport = {}", first.port);
+    std::fs::write(&file, text.replace(&address, "\"group:db\"")).unwrap();
+    sites.start_job_from(&file);
+    sites.replicate(second, first);
+
+    sites.on_site(
+        2,
+        &["STOP REPLICA", "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = ({}_meta)"],
+    );
+    sites.on_site(1, &["INSERT INTO {}.bag VALUES (1)"]);
+    let count = |site| sites.site_text(site, "SELECT COUNT(*) FROM {}.bag");
+    until("the row arrives", Duration::from_secs(60), || (count(0) == "1").then_some(()));
+    sites.on_site(0, &["SET GLOBAL super_read_only = ON"]);
+    sites.replicate(second, first);
+    sites.on_site(2, &["STOP REPLICA", "SET GLOBAL read_only = OFF"]);
+    sites.cli(&["group", "switch", "db", "m2"]);
+    TestCluster::await_job(sites.peers.any(), "1-0", "the job fails", |status| {
+        assert_eq!(count(2), "1");
+        status["state"] == "failed" && status["errors"][0]["code"] == "PEER1324"
+    });
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p1_loop_guard_works_through_a_native_replica() {
     let _restore = RestoreWritable;
     let sites = &WithReplica::new("native").0;

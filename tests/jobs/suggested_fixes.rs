@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
-use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -126,12 +125,8 @@ fn suggested_fix_recovers_from_a_purged_binlog() {
         .one_peer()
         .start();
     cluster.peers.kill_all();
-    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')", "FLUSH BINARY LOGS"]);
-    // A file is kept until the server has noticed that its reader is gone.
-    until("the log is purged", LIMIT, || {
-        cluster.on_source(&["PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]);
-        (cluster.source_text("SELECT CONCAT(@@gtid_purged = @@gtid_executed)") == "1").then_some(())
-    });
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')"]);
+    cluster.purge_source_logs();
     cluster.peers.restart_all();
     purge_and_resubmit(&cluster, "truncate");
 }

@@ -131,6 +131,21 @@ impl TestCluster {
         assert_eq!(self.runtime.block_on(replica.number(&wait)), 0, "the replica catches up");
     }
 
+    /// Purges every transaction from the binary log of a private source.
+    pub fn purge_source_logs(&self) {
+        self.on_source(&["FLUSH BINARY LOGS"]);
+        let (last, _) = self.runtime.block_on(self.source.log_end());
+        // A file is kept until the server has noticed that its reader has moved on or is gone.
+        until("the log is purged", Duration::from_secs(60), || {
+            self.on_source(&[&format!("PURGE BINARY LOGS TO '{last}'")]);
+            let first = self.runtime.block_on(async {
+                let row: Option<mysql_async::Row> = self.source.conn().await.query_first("SHOW BINARY LOGS").await.ok()?;
+                row?.get::<String, _>(0)
+            });
+            first.filter(|first| *first == last)
+        });
+    }
+
     /// One number from the target.
     pub fn target_number(&self, sql: &str) -> u64 {
         self.runtime.block_on(servers().target.number(&self.expand(sql)))

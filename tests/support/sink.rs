@@ -78,6 +78,7 @@ impl SinkHarness {
             skips: Default::default(),
             resolve_request: None,
             committed_before: None,
+            last_commit: None,
             rivals: Default::default(),
             endpoint,
             choose_source: Arc::new(move |avoid| {

@@ -94,6 +94,33 @@ fn restored_source_that_reuses_gtids_stops_the_job() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn fully_purged_log_stops_the_job_only_if_the_source_may_have_been_reset() {
+    let mut cluster = TestCluster::builder("reset").tables(&["t"]).private_source(&[]).build();
+    let file = cluster.file();
+    start(&mut cluster, &file);
+    insert(&cluster, 0..1);
+    cluster.await_equal(LIMIT);
+    cluster.peers.kill_all();
+    cluster.purge_source_logs();
+    cluster.peers.restart_all();
+    insert(&cluster, 1..2);
+    cluster.await_equal(LIMIT);
+
+    cluster.peers.kill_all();
+    let applied = cluster.source_text("SELECT @@gtid_executed");
+    cluster.on_source(&[
+        "DELETE FROM {}.t",
+        "RESET BINARY LOGS AND GTIDS",
+        &format!("SET GLOBAL gtid_purged = '{applied}'"),
+    ]);
+    insert(&cluster, 2..3);
+    cluster.peers.restart_all();
+    cluster.await_failure("PEER1323");
+    assert_eq!(cluster.target_number("SELECT MAX(id) FROM {}.t"), 1);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn unlogged_transactions_stop_the_job() {
     let mut cluster = TestCluster::builder("gap").tables(&["t"]).private_source(&[]).build();
     let (file, gtid) = (cluster.file(), "11111111-1111-1111-1111-111111111111:1");

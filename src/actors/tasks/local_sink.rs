@@ -108,6 +108,7 @@ impl LocalSink {
                 .began
                 .as_ref()
                 .map(|_| last.as_ref().map(|last| last.applied.clone()).unwrap_or_default()),
+            last_commit: last.as_ref().map(|last| (last.target_uuid.clone(), last.seq)),
             restarts: start.restarts,
             skips: start.skips.clone(),
             resolve_request: start.resolve_request.clone(),
@@ -176,7 +177,7 @@ impl LocalSink {
         self.updated_claim();
         self.actor = None;
         let claim = self.claim.as_mut()?;
-        let last = Box::new(LastProgress::new(&self.status.borrow(), now_ms)?);
+        let last = Box::new(LastProgress::new(&self.status.borrow(), &claim.target_uuid, now_ms)?);
         claim.last = Some(last.clone());
         claim.rewrites += 1;
         self.last = Some(last);

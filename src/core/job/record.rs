@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::default_value::is_default;
-use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
+use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, Task};
@@ -266,6 +266,12 @@ pub struct LastProgress {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub binlog_file: String,
     pub binlog_pos: u64,
+    /// The number of the last commit on the target.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub seq: Seq,
+    /// `server_uuid` of that target.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub target_uuid: String,
 }
 
 /// Maximum length of the GTID text in a record, which every peer stores and sends.
@@ -273,7 +279,7 @@ const APPLIED_BYTES_MAX: usize = 1000;
 
 impl LastProgress {
     /// Summarizes the last status of a sink that stopped at `at_ms`. Returns `None` if the sink never measured its lag.
-    pub fn new(status: &SinkStatus, at_ms: u64) -> Option<Self> {
+    pub fn new(status: &SinkStatus, target_uuid: &str, at_ms: u64) -> Option<Self> {
         let is_short = status.applied.len() <= APPLIED_BYTES_MAX;
         Some(Self {
             epoch: status.epoch,
@@ -282,6 +288,8 @@ impl LastProgress {
             applied: if is_short { status.applied.clone() } else { String::new() },
             binlog_file: status.binlog_file.clone(),
             binlog_pos: status.binlog_pos,
+            seq: status.seq,
+            target_uuid: target_uuid.to_owned(),
         })
     }
 
@@ -439,10 +447,10 @@ mod tests {
             applied: "u:1-9,".repeat(1000),
             ..SinkStatus::default()
         };
-        let last = LastProgress::new(&status, 10_000).expect("the lag was known");
+        let last = LastProgress::new(&status, "u", 10_000).expect("the lag was known");
         assert_eq!((last.lag_ms(10_000), last.lag_ms(70_000), last.lag_ms(0)), (500, 60_500, 500));
         assert_eq!(last.applied, "", "too long for a record");
-        assert_eq!(LastProgress::new(&SinkStatus::default(), 1), None);
+        assert_eq!(LastProgress::new(&SinkStatus::default(), "u", 1), None);
     }
 
     #[test]

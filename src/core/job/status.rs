@@ -12,7 +12,7 @@ use crate::core::apply::writer_limit::WriterLimit;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{Epoch, NodeId};
+use crate::core::ids::{Epoch, NodeId, Seq};
 use crate::core::link::wait_clock::WaitTime;
 use crate::core::redactable::Redactable;
 use crate::core::stream::position::BinlogPosition;
@@ -98,6 +98,9 @@ pub struct SinkStatus {
     pub received: String,
     /// All GTIDs committed on the target, canonical text.
     pub applied: String,
+    /// The number of the last commit on the target.
+    #[serde(default)]
+    pub seq: Seq,
     /// Source's executed set at the last heartbeat, without transactions that are only prepared.
     pub read: String,
     /// Binlog file of the last applied transaction.

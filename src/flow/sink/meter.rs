@@ -378,6 +378,7 @@ impl SinkMeter {
         state.status.copy_rows_per_s = state.copy_rate(now);
         state.status.received = state.received.to_string();
         state.status.applied = state.applied.to_string();
+        state.status.seq = state.durable_seq;
         state.status.lag_ms = state.lag.lag_ms(now);
         state.status.work = state.activity(now);
         state

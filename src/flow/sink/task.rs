@@ -104,6 +104,8 @@ pub struct SinkArgs {
     pub lag_before: Option<Duration>,
     /// `None` if the job has never committed. Otherwise the GTIDs that it is known to have applied, which may be empty.
     pub committed_before: Option<String>,
+    /// The server on which the previous sink ended, and the number of its last commit there; `None` if unknown.
+    pub last_commit: Option<(String, Seq)>,
     /// Number of restarts that operators have requested. If the job paused at a schema change, the next restart approves that
     /// change.
     pub restarts: u64,
@@ -201,6 +203,7 @@ async fn run_as_owner<S: Sink>(
 ) -> Result<(), FlowError> {
     let mut idle = 0;
     let mut last: Option<(Epoch, Seq)> = None;
+    let mut last_commit = args.last_commit.clone();
     loop {
         if let Some((epoch, _)) = last {
             expect_fence::<S>(args, target, epoch).await?;
@@ -216,6 +219,10 @@ async fn run_as_owner<S: Sink>(
         {
             drop(sink.release().await);
             return Err(lost_progress(&applied).into());
+        }
+        if let Err(error) = check_replay(&sink, last_commit.as_ref()) {
+            drop(sink.release().await);
+            return Err(error);
         }
         idle = if last.is_some_and(|(_, before)| before == seq) {
             idle + 1
@@ -248,6 +255,7 @@ async fn run_as_owner<S: Sink>(
             Err(error) => error.classify(!sink.progress().is_fresh()),
         };
         meter.conflicts(sink.conflicts());
+        last_commit = Some((sink.server_id().to_owned(), sink.progress().seq));
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
             Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
@@ -284,6 +292,30 @@ fn lost_progress(applied: &str) -> Fault {
              existing_table = \"truncate\" and start = \"snapshot\"{resume}"
         ),
     )
+}
+
+/// Fails if the target is now another server with an older position, and the job has a table without a key. That server may have
+/// received rows without the position, and only a key would reveal that they are applied twice.
+fn check_replay<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>) -> Result<(), FlowError> {
+    let progress = sink.progress();
+    let newer = last_commit.filter(|(server, seq)| server != sink.server_id() && *seq > progress.seq);
+    let Some((server, _)) = newer else { return Ok(()) };
+    let Some(keyless) = progress.tables.iter().find(|table| table.key.is_none()) else {
+        return Ok(());
+    };
+    let fault = Fault::new(
+        ErrorCode::ProgressLost,
+        "target",
+        format!(
+            "a position that is older than the one that the job saved on server {server}; rows of {}, which has no key, could be \
+             applied twice",
+            keyless.name
+        ),
+        "a server that has replicated all of the job's commits, including those in the meta schema",
+        "point the job at the previous target and run `peer restart JOB`, or run `peer resync JOB` to make this server equal to \
+         the source",
+    );
+    Err(fault.into())
 }
 
 /// Backs off before starting, because the job appears to have crashed its previous owners. A restart by an operator ends the

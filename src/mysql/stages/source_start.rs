@@ -238,6 +238,10 @@ async fn resume_from_progress(
         relay::verify(log, &logged, progress.executed.gtids()).await?;
     }
     check_retained(session, progress.executed.gtids(), source.relay.as_ref()).await?;
+    // Otherwise an operator or the relay log accounts for the transactions that follow the job's position.
+    if skipped.is_empty() && logged.extent.purged.is_subset_of(progress.executed.gtids()) {
+        logged.require_continuity(session, &progress.fingerprint).await?;
+    }
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
     items.extend(skipped);

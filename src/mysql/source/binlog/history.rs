@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tracing::info;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -15,6 +14,7 @@ use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
@@ -67,8 +67,7 @@ impl LoggedHistory<'_> {
     /// [`ErrorCode::HistoryChanged`] if one of them differs.
     pub(crate) async fn verify(&self, fingerprint: &Fingerprint) -> Result<(), Error> {
         for (gtid, applied_us) in fingerprint.iter() {
-            if self.extent.purged.contains(gtid) {
-                info!(%gtid, "the source has purged this applied transaction, so only its GTID was checked");
+            if !self.is_logged(gtid) {
                 continue;
             }
             let found = self.find(gtid).await?;
@@ -94,6 +93,31 @@ impl LoggedHistory<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the last applied transaction is no longer in the log, unless the server has been running since its commit without
+    /// a `RESET` statement. A server that was reset or restored could have reached the same position with other transactions.
+    pub(crate) async fn require_continuity(&self, session: &mut Session, fingerprint: &Fingerprint) -> Result<(), Error> {
+        let Some((gtid, commit_us)) = fingerprint.iter().last().filter(|(gtid, _)| !self.is_logged(gtid)) else {
+            return Ok(());
+        };
+        let now_s: Option<u64> = session.first("SELECT UNIX_TIMESTAMP()").await?;
+        let uptime: Option<(String, u64)> = session.first("SHOW GLOBAL STATUS LIKE 'Uptime'").await?;
+        let resets: Option<(String, u64)> = session.first("SHOW GLOBAL STATUS LIKE 'Com\\_reset'").await?;
+        if let (Some(now_s), Some((_, uptime_s)), Some((_, 0))) = (now_s, uptime, resets)
+            && now_s.saturating_sub(uptime_s) <= commit_us / 1_000_000
+        {
+            return Ok(());
+        }
+        let found = format!(
+            "the source may have been restored or reset: it has purged {gtid}, the last transaction that the job applied, and it \
+             has restarted since then or has run a RESET statement"
+        );
+        Err(unproven(session.address(), found))
+    }
+
+    fn is_logged(&self, gtid: &TransactionId) -> bool {
+        !self.extent.purged.contains(gtid)
     }
 
     /// Whether this server assigned the GTID. An ID without a server UUID (a file position or a MariaDB GTID) always counts as
@@ -156,13 +180,16 @@ impl LoggedHistory<'_> {
 /// Returns the error for a source whose history differs from what the job has applied. `evidence` describes the difference that
 /// was found.
 pub(crate) fn changed(address: &str, evidence: &str) -> Error {
+    unproven(address, format!("the source was restored, reset or replaced: {evidence}"))
+}
+
+fn unproven(address: &str, found: String) -> Error {
     Error::refused(Fault::new(
         ErrorCode::HistoryChanged,
         format!("source {address}"),
-        format!("the source was restored, reset or replaced: {evidence}"),
+        found,
         "",
         "the target may hold rows that the source has lost, so save what you need first. Then point the job at a server with the \
-         original history and run `peer restart JOB`. Alternatively, copy again: run `peer purge JOB`, and submit the job with \
-         existing_table = \"truncate\" under [sink]",
+         original history and run `peer restart JOB`, or run `peer resync JOB` to make the target equal to this server",
     ))
 }
