@@ -189,7 +189,6 @@ error_codes! {
     JobNotRunningHere = 1701,
     JobExists = 1703,
     JobVersionChanged = 1704,
-    SourceChanged = 1705,
     ConcurrentJobVersions = 1706,
     VersionNotRevertible = 1707,
     DrainUnanswered = 1709,

@@ -232,4 +232,11 @@ fn incompatible_update_is_refused_by_every_interface() {
     cluster.await_progress("the job streams again", |status| status["state"] == "streaming");
     cluster.await_caught_up(&["t"]);
     assert_eq!(task_starts(&cluster).0, before.0 + 1);
+
+    // The source is recognized by its history, so its address may change while the job runs.
+    std::fs::write(&file, original.replace("127.0.0.1", "localhost")).unwrap();
+    cluster.cli(&["submit", "--update", &file]);
+    cluster.await_progress("the tasks have restarted", |_| task_starts(&cluster).0 > before.0 + 1);
+    insert(&cluster, 5, 10);
+    cluster.await_caught_up(&["t"]);
 }

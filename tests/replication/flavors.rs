@@ -157,6 +157,12 @@ fn mariadb_keeps_its_own_types_and_several_domains() {
         cluster.peers.restart_all();
         assert_equal(&cluster);
     }
+    cluster.purge_source_logs();
+    cluster.on_source(&["FLUSH BINARY LOGS DELETE_DOMAIN_ID = (1)"]);
+    cluster.purge_source_logs();
+    cluster.peers.restart_all();
+    cluster.on_source(&[&insert_orders(5)]);
+    assert_equal(&cluster);
     assert_mentions(
         &target_text(
             &cluster,

@@ -249,24 +249,23 @@ fn update_base(seen: &JobSummary<'_>) -> UpdateBase {
 fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
     let costly = differences.iter().filter(|found| found.impact.is_refused());
     let fault = |found: &Difference| {
-        let new_job = format!("run `peer purge {job}` and submit the job again, or give the job another name");
-        let (code, expected, fix) = match found.path.as_str() {
-            "source.endpoint.host" | "source.endpoint.port" => (
-                ErrorCode::SourceChanged,
-                "the same source as before, because the job has already applied rows from that source",
-                new_job,
+        let (expected, fix) = match found.path.as_str() {
+            "sink.endpoint.host" | "sink.endpoint.port" => (
+                "a job that is not running",
+                format!("`peer stop {job}`, then submit the update, then `peer resume {job}`"),
             ),
-            "sink.endpoint.host" | "sink.endpoint.port" => {
-                let fix = format!("`peer stop {job}`, then submit the update, then `peer resume {job}`");
-                (ErrorCode::IncompatibleUpdate, "a job that is not running", fix)
-            }
             _ => (
-                ErrorCode::IncompatibleUpdate,
                 "the settings that were in effect when the job's progress was recorded on the target",
-                new_job,
+                format!("run `peer purge {job}` and submit the job again, or give the job another name"),
             ),
         };
-        Fault::new(code, format!("job {job}"), found.text.clone(), expected, fix)
+        Fault::new(
+            ErrorCode::IncompatibleUpdate,
+            format!("job {job}"),
+            found.text.clone(),
+            expected,
+            fix,
+        )
     };
     costly.map(fault).collect()
 }
@@ -624,7 +623,7 @@ mod tests {
         other_target.sink.endpoint_mut().port = 1;
         let cases = [
             (spec("a", "3 MB/s"), None),
-            (spec("c", "0"), Some(ErrorCode::SourceChanged)),
+            (spec("c", "0"), None),
             (other_tables, None),
             (other_target, Some(ErrorCode::IncompatibleUpdate)),
         ];
@@ -660,16 +659,6 @@ mod tests {
         moved["sink"]["endpoint"]["host"] = "c".into();
         assert!(faults(&moved, UpdateBase::Running)[0].fix.contains("peer stop orders"));
         assert!(faults(&moved, UpdateBase::Idle).is_empty());
-    }
-
-    #[test]
-    fn source_change_is_rejected_after_first_run() {
-        let old = submitted(&spec("a", "0"));
-        assert_eq!(plan(&spec("c", "0"), Some(&old)).result, PlanResult::Update);
-        let plan = plan(&spec("c", "0"), Some(&claimed(&old, "sh-1")));
-        assert_eq!((plan.result, plan.running), (PlanResult::Refused, false), "its owner is dead");
-        assert_eq!(plan.faults[0].code, ErrorCode::SourceChanged);
-        assert_eq!(plan.differences[0].impact, "refused");
     }
 
     fn answer() -> PlanView {

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::core::format::spec::RecordSpec;
-use crate::core::job::spec::SourceSpec;
 use crate::core::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 use crate::core::printable::shortened;
 
@@ -135,13 +134,7 @@ const TEXT_CHARS_MAX: usize = 400;
 /// Returns all differences, sorted by descending impact and then by path.
 pub(crate) fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let classed = |field: FieldDifference| {
-        // `source.endpoint` is the first entry of `hosts`. If the old and new lists have a server in common, the source is still
-        // the same database, so treat the change like a change of standbys.
-        let is_of_hosts = field.path.starts_with("source.endpoint.")
-            && !NEW_COPY.contains(&field.path.as_str())
-            && have_common_server(old, new);
-        let (impact, note) = kafka_impact(&field.path, old, new, standing)
-            .unwrap_or_else(|| impact(if is_of_hosts { "source.standbys" } else { &field.path }, standing));
+        let (impact, note) = kafka_impact(&field.path, old, new, standing).unwrap_or_else(|| impact(&field.path, standing));
         let text = if TABLE_RULES.contains(&field.path.as_str()) {
             tables_text(old, new)
         } else {
@@ -181,18 +174,6 @@ fn kafka_impact(path: &str, old: &Value, new: &Value, standing: UpdateBase) -> O
         "new records would have different keys, partitions or topics than earlier records of the same rows: purge the job and \
          submit it again",
     ))
-}
-
-fn have_common_server(old: &Value, new: &Value) -> bool {
-    let servers = |spec: &Value| {
-        SourceSpec::deserialize(&spec["source"])
-            .map(|source| source.servers())
-            .unwrap_or_default()
-    };
-    let new = servers(new);
-    servers(old)
-        .iter()
-        .any(|old| new.iter().any(|new| (&old.host, old.port) == (&new.host, new.port)))
 }
 
 /// Returns the spec without its live fields. Two specs with equal results differ only in settings that can change at run time.
@@ -265,8 +246,12 @@ fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
     }
     match path {
         "source.endpoint.host" | "source.endpoint.port" => (
-            Impact::Refused,
-            "rows from the old source may already have been applied: purge the job first, or use a different job name",
+            if standing == UpdateBase::Running {
+                Impact::Restart
+            } else {
+                Impact::Live
+            },
+            "the job resumes from its position if the server at the new address has the same history, and fails otherwise",
         ),
         "sink.endpoint.host" | "sink.endpoint.port" if standing == UpdateBase::Running => (
             Impact::Refused,
@@ -370,8 +355,8 @@ mod tests {
     fn impact_depends_on_field_and_job_state() {
         use Impact::{CopyTables, Live, NewCopy, Refused, Restart};
         let cases = [
-            ("/source/endpoint/host", json!("c"), Refused, Refused),
-            ("/source/endpoint/port", json!(3307), Refused, Refused),
+            ("/source/endpoint/host", json!("c"), Restart, Live),
+            ("/source/endpoint/port", json!(3307), Restart, Live),
             ("/source/endpoint/user", json!("v"), Restart, Live),
             ("/source/endpoint/password", json!({"env": "P"}), Restart, Live),
             ("/source/endpoint/tls", json!("required"), Restart, Live),
@@ -440,7 +425,7 @@ mod tests {
     fn highest_impact_is_listed_first() {
         let mut new = with("/link/batch_bytes", json!(9));
         new["link"]["rate_bytes"] = json!(9);
-        new["source"]["endpoint"]["host"] = json!("c");
+        new["sink"]["endpoint"]["host"] = json!("c");
         new["tables"] = json!([]);
         let found = differences(&job(), &new, UpdateBase::Running);
         let impacts: Vec<Impact> = found.iter().map(|found| found.impact).collect();

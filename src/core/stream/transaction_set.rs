@@ -381,6 +381,18 @@ impl TransactionSet {
         Self { intervals: rest }
     }
 
+    /// Returns this set without the MariaDB domains in which `other` has no transactions.
+    pub(crate) fn without_domains_absent_from(&self, other: &Self) -> Self {
+        let domain_of = |source: &SourceId| match source {
+            SourceId::Domain { domain, .. } => Some(*domain),
+            _ => None,
+        };
+        let is_present = |domain| other.sources().any(|(source, _)| domain_of(source) == Some(domain));
+        let mut kept = self.clone();
+        kept.intervals.retain(|source, _| domain_of(source).is_none_or(is_present));
+        kept
+    }
+
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.subtract(other).is_empty()
     }

@@ -469,7 +469,11 @@ async fn check_form(session: &mut Session, spec: &JobSpec, progress: &Progress, 
 
 /// Checks that the server has executed every transaction that the target has applied.
 async fn check_history(session: &mut Session, progress: &Progress, form: PositionForm, may_fail_over: bool) -> Result<(), Error> {
-    if progress.executed.gtids().is_empty() && !may_fail_over && progress.source_uuid != session.server_uuid() {
+    let is_same_server = progress.source_uuid == session.server_uuid();
+    let has_fingerprint = progress.fingerprint.iter().next().is_some();
+    // MariaDB's GTIDs do not identify a server, because unrelated servers often have the same domain and server ID.
+    let is_anonymous = progress.executed.gtids().is_empty() || (form == PositionForm::Domains && !has_fingerprint);
+    if is_anonymous && !may_fail_over && !is_same_server {
         let evidence = format!(
             "the job started on server {}, and has applied no transaction that could confirm that the current server has the \
              same history",
@@ -479,7 +483,12 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
     }
     let began = Instant::now();
     loop {
-        let missing = progress.executed.gtids().subtract(&positions::executed(session, form).await?);
+        let executed = positions::executed(session, form).await?;
+        let mut missing = progress.executed.gtids().subtract(&executed);
+        // MariaDB can delete a domain whose transactions are all purged. The fingerprint distinguishes that from a reset.
+        if is_same_server && has_fingerprint {
+            missing = missing.without_domains_absent_from(&executed);
+        }
         if missing.is_empty() {
             return Ok(());
         }

@@ -66,7 +66,7 @@ async fn plan_exits_with_0_unless_submit_would_be_refused() {
         let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(exit, code, "{text}: {stderr}");
         assert!(stdout.contains(words), "{text}: {stdout}");
-        assert_eq!(stderr.contains("PEER1705"), code == 1, "{stderr}");
+        assert_eq!(stderr.contains("PEER1711"), code == 1, "{stderr}");
     }
     let (exit, stdout, _) = peer_plan(&listeners, "other", true).await;
     let json: Value = serde_json::from_str(&stdout).unwrap();

@@ -210,17 +210,17 @@ fn planned(text: &str) -> PlanView {
     };
     let fault = || {
         Fault::new(
-            ErrorCode::SourceChanged,
+            ErrorCode::IncompatibleUpdate,
             "job orders",
-            "source c:3306",
-            "source a:3306",
-            "peer purge orders first",
+            "sink.host: b -> c",
+            "a job that is not running",
+            "peer stop orders first",
         )
     };
     let (result, differences, faults) = if text.contains("moved") {
         (
             PlanResult::Refused,
-            vec![difference("source.endpoint.host", "refused")],
+            vec![difference("sink.endpoint.host", "refused")],
             vec![fault()],
         )
     } else if text.contains("other") {

@@ -117,7 +117,7 @@ impl LoggedHistory<'_> {
     }
 
     fn is_logged(&self, gtid: &TransactionId) -> bool {
-        !self.extent.purged.contains(gtid)
+        self.extent.executed.contains(gtid) && !self.extent.purged.contains(gtid)
     }
 
     /// Whether this server assigned the GTID. An ID without a server UUID (a file position or a MariaDB GTID) always counts as
