@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{self, Server, servers};
-use support::wait::has_applied;
+use support::wait::{has_applied, until};
 use tokio_util::sync::CancellationToken;
 
 /// For what takes some seconds on a quiet machine.
@@ -459,6 +459,51 @@ fn p2_pt_online_schema_change_on_a_busy_parent_needs_no_recopy() {
         cluster.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
         cluster.await_same_schema(LIMIT);
     }
+}
+
+#[test]
+#[ignore = "needs Percona Toolkit"]
+fn p1_pt_online_schema_change_on_one_site_of_a_pair_loses_no_write() {
+    const WAIT_BEFORE_SWAP: &str = "package pt_online_schema_change_plugin;
+        sub new { bless {}, shift } sub before_swap_tables { <STDIN> } 1;";
+    let sites = TestCluster::builder("ptpair").site_tables().one_peer().build();
+    sites.insert_rows(1, 100);
+    sites.connect(0, 1, "snapshot", "");
+    sites.start_job_from(&sites.site_job_file_with((1, "start = \"now\""), (0, "loop = \"guard\"\ndrop_triggers = true"), ""));
+    sites.settle();
+    let plugin = support::guard::folder().join("wait_before_swap.pl");
+    std::fs::write(&plugin, WAIT_BEFORE_SWAP).unwrap();
+    let migration = Command::new(tool(&["pt-online-schema-change"]))
+        .args(["--execute", "--recursion-method=none", "--no-version-check"])
+        .args(["--max-load=Threads_running=2000", "--critical-load=Threads_running=2000"])
+        .args(["--alter", "ADD n INT", "--plugin"])
+        .arg(plugin)
+        .arg(format!(
+            "h=127.0.0.1,P={},u=root,D={},t=t",
+            sites.source.port, sites.schema.base
+        ))
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let await_count = |rows: &str, count: &str| {
+        let sql = format!("SELECT COUNT(*) FROM {rows}");
+        until(&sql, LIMIT, || (sites.site_text(0, &sql) == count).then_some(()));
+    };
+    await_count("information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'", "3");
+    await_count("{}._t_new", "100");
+
+    // Each update is large enough for row events. The first meets the triggers in a running stream, the second in a new one.
+    sites.on_site(1, &["UPDATE {}.t SET v = 'new' WHERE id <= 40"]);
+    await_count("{}.t WHERE v = 'new'", "40");
+    sites.cli(&["pause", "1-0"]);
+    sites.await_job_state("1-0", "paused");
+    sites.cli(&["resume", "1-0"]);
+    sites.on_site(1, &["UPDATE {}.t SET v = 'new' WHERE id > 60"]);
+    await_count("{}.t WHERE v = 'new'", "80");
+    sites.on_site(0, &["UPDATE {}.t SET v = 'new' WHERE id = 50"]);
+    assert!(migration.wait_with_output().unwrap().status.success());
+    assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.t WHERE v = 'new'"), "81");
+    sites.settle();
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::core::ddl::ddl_plan::{DdlPosition, TableRole};
 use crate::core::ddl::statement::{DdlStatement, TableBody};
 use crate::core::schema::change::ChangeIntent;
 use crate::core::schema::constraint::ForeignKey;
-use crate::core::scope::online_tool::originals;
+use crate::core::scope::online_tool::{is_tool_trigger, originals};
 use crate::core::sql::name::{has_name, quoted};
 use crate::core::stream::catalog::{CatalogChange, GhostTable, OnlineTool};
 use crate::core::stream::schema_change::DdlStep;
@@ -15,7 +15,6 @@ use crate::core::table::schema::{TableName, TableSchema};
 
 /// gh-ost puts this comment into each of its statements.
 const GH_OST_COMMENT: &[u8] = b"/* gh-ost ";
-const PT_OSC_TRIGGER_PREFIX: &str = "pt_osc_";
 
 /// Returns the steps of a statement that is part of an online schema change; `None` for any other statement.
 pub(super) fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Vec<DdlStep>> {
@@ -32,7 +31,7 @@ pub(super) fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Ve
         | DdlStatement::DropIndex(table) => CatalogChange::GhostAltered {
             ghost: name_of(at.catalog.ghost(table)?),
         },
-        DdlStatement::CreateTrigger { name, table } if name.starts_with(PT_OSC_TRIGGER_PREFIX) => CatalogChange::GhostTool {
+        DdlStatement::CreateTrigger { name, table } if is_tool_trigger(name) => CatalogChange::GhostTool {
             ghost: ghost_of(table)
                 .map(name_of)
                 .filter(|ghost| contains(at.text, quoted(&ghost.table).as_bytes()))?,

@@ -12,6 +12,11 @@ pub(crate) fn is_helper_table(table: &str) -> bool {
         .is_some_and(|base| !base.trim_start_matches('_').is_empty())
 }
 
+/// Whether the name is that of a trigger with which pt-online-schema-change copies writes into its new table.
+pub(crate) fn is_tool_trigger(trigger: &str) -> bool {
+    trigger.starts_with("pt_osc_")
+}
+
 /// Returns the tables that a ghost table with this name may replace, most likely first. Empty if it is not a ghost table name.
 pub(crate) fn originals(ghost: &str) -> impl Iterator<Item = &str> {
     let prefixed = ghost.strip_suffix("_gho").or_else(|| ghost.strip_suffix("_new"));

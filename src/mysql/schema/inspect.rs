@@ -12,6 +12,7 @@ use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::printed::escape_non_utf8;
+use crate::core::scope::online_tool::is_tool_trigger;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -273,6 +274,26 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
         cascade.is_unlogged = is_unlogged;
     }
     Ok(table)
+}
+
+/// Returns those of the tables that have the triggers of an online schema change.
+pub(crate) async fn with_tool_triggers<'a>(session: &mut Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
+    let mut found = Vec::new();
+    for some in tables.chunks(TABLES_PER_BATCH) {
+        // With any other condition, MySQL 5.7 and MariaDB would open every table of the schema.
+        let select = |(at, table): (usize, &&TableName)| {
+            format!(
+                "SELECT {at}, TRIGGER_NAME FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {}",
+                quote::text(&table.schema),
+                quote::text(&table.table)
+            )
+        };
+        let selects: Vec<String> = some.iter().enumerate().map(select).collect();
+        let triggers: Vec<(usize, String)> = session.rows(selects.join(" UNION ALL ")).await?;
+        let of_tool = triggers.iter().filter(|(_, name)| is_tool_trigger(name));
+        found.extend(of_tool.filter_map(|(at, _)| some.get(*at)));
+    }
+    Ok(found)
 }
 
 fn check_engine(name: &TableName, catalogue: &SchemaInfo) -> Result<(), Error> {

@@ -365,10 +365,12 @@ impl TargetTables {
             .filter_map(|id| Some(self.get(*id).ok()?.sql.name().clone()))
             .collect();
         let columns = inspect::known_columns(owner.control(), &names).await?;
+        let migrating = inspect::with_tool_triggers(owner.control(), &names.iter().collect::<Vec<_>>()).await?;
         for id in ids {
             if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
                 let found = columns.get(table.sql.name()).map_or(&[][..], Vec::as_slice);
-                table.events = RowEvents::for_columns(&table.sql, found).map(Arc::new);
+                let events = RowEvents::for_columns(&table.sql, found);
+                table.events = events.filter(|_| !migrating.contains(&table.sql.name())).map(Arc::new);
             }
         }
         Ok(())

@@ -7,9 +7,12 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
+
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::FAILING_EXPRESSION;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
 use crate::mysql::sink::rows::load_data;
@@ -244,7 +247,24 @@ impl ApplySession {
     /// Runs statements inside the transaction, in packets, and checks every count.
     pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
         let outcome = self.execute_packets(statements).await;
-        self.with_settings_restored(statements, outcome).await
+        self.with_settings_restored(statements, outcome).await?;
+        self.check_tool_triggers(statements).await.map_err(GroupFailure::Other)
+    }
+
+    /// Fails if row events have bypassed the triggers of an online schema change. The next stream writes that table with SQL.
+    /// The check follows the events, whose metadata locks prevent the creation of a trigger until the transaction ends.
+    async fn check_tool_triggers(&mut self, statements: &[CheckedStatement]) -> Result<(), Error> {
+        let events = statements.iter().filter(|statement| is_row_event(statement));
+        let tables: Vec<_> = events.map(|statement| &statement.table.schema.name).unique().collect();
+        let Some(table) = inspect::with_tool_triggers(&mut self.session, &tables).await?.pop() else {
+            return Ok(());
+        };
+        Err(Error::Waiting {
+            object: format!("table {table} on the target"),
+            found: format!("a new stream, because pt-online-schema-change has begun to alter {table} on the target"),
+            expected: "a stream that writes the table with SQL, which fires the tool's triggers".into(),
+            fix: "no action is needed".into(),
+        })
     }
 
     async fn with_settings_restored(

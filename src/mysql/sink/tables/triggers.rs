@@ -3,9 +3,13 @@
 //! The writes of the source's triggers arrive as rows, so a trigger on the target would repeat them. The job checks for triggers
 //! when it starts, at each takeover, and while it runs (`maintenance`). The definition of a dropped trigger is saved in
 //! `dropped_trigger` in the meta schema, and survives a purge.
+//!
+//! The triggers of pt-online-schema-change are the exception. They copy each write into the tool's new table, so they must stay,
+//! and they must fire for the job's writes too. Row events fire no triggers, so such a table is written with SQL.
 
 use tracing::warn;
 
+use crate::core::scope::online_tool::is_tool_trigger;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -114,7 +118,7 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
     Ok(())
 }
 
-/// Returns the triggers of these tables that the account can see.
+/// Returns the triggers of these tables that the account can see, except those of an online schema change.
 pub(crate) async fn triggers(session: &mut Session, tables: &[TableName]) -> Result<Vec<Trigger>, Error> {
     let mut schemas: Vec<String> = tables.iter().map(|table| quote::text(&table.schema)).collect();
     schemas.sort();
@@ -132,7 +136,7 @@ pub(crate) async fn triggers(session: &mut Session, tables: &[TableName]) -> Res
         let found = TableName { schema, table };
         let is_it =
             |own: &TableName| *own == found || (is_folding && own.to_string().to_lowercase() == found.to_string().to_lowercase());
-        tables.iter().any(is_it).then_some(Trigger { table: found, name })
+        (tables.iter().any(is_it) && !is_tool_trigger(&name)).then_some(Trigger { table: found, name })
     };
     Ok(rows.into_iter().filter_map(of_job).collect())
 }
