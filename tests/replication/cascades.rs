@@ -226,3 +226,30 @@ fn chains_and_trees_replicate_between_servers_with_innodb_cascades() {
     cluster.await_state("streaming");
     await_same(&cluster, &target, &["wood"]);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn next_job_in_a_chain_repeats_an_unlogged_cascade_or_stops() {
+    let sites = TestCluster::builder("chain")
+        .tables(&["p", "c", "other", "t"])
+        .private_source(&["--innodb_native_foreign_keys=ON"])
+        .extra_server(servers::start("chainend", &[]))
+        .one_peer()
+        .build();
+    for (parent, child) in [("p", "c"), ("other", "t")] {
+        sites.on_source(&[
+            &format!("ALTER TABLE {{}}.{child} ADD FOREIGN KEY (id) REFERENCES {{}}.{parent} (id) ON DELETE CASCADE"),
+            &format!("INSERT INTO {{}}.{parent} VALUES (1, 'a'), (2, 'b')"),
+            &format!("INSERT INTO {{}}.{child} VALUES (1, 'a'), (2, 'b')"),
+        ]);
+    }
+    sites.connect(0, 1, "snapshot", "");
+    sites.connect(1, 2, "snapshot", "table = \"/p|c|t/\"");
+    sites.on_source(&["DELETE FROM {}.p WHERE id = 1", "UPDATE {}.t SET v = 'z' WHERE id = 2"]);
+    sites.await_rows(sites.servers[2], "1a,2z");
+    assert_eq!(sites.site_text(2, "SELECT COUNT(*) FROM {}.c"), "1");
+
+    sites.on_source(&["DELETE FROM {}.other WHERE id = 1"]);
+    let failed = sites.await_job_state("1-2", "failed");
+    assert!(failed["errors"][0].to_string().contains("t_ibfk_1"), "{failed:#}");
+}

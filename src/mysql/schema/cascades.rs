@@ -29,7 +29,7 @@ pub(crate) fn unsupported<'a>(
 }
 
 /// Why the target cannot repeat the cascade; `None` if it can.
-fn unsupported_reason(
+pub(crate) fn unsupported_reason(
     child: &TableSchema,
     cascade: &Cascade,
     tables: &[TableSchema],

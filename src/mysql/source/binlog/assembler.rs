@@ -358,6 +358,21 @@ impl Assembler {
         let Some(table) = self.maps.table(id) else {
             return Err(self.broken(format!("a row event for table id {id} without a table map event")));
         };
+        if let Some((child, key)) = self.maps.lost_cascade(id, event_kind)
+            && rows_event::omits_cascades(body)
+            && !self.is_observing
+        {
+            return Err(self.refused(
+                format!(
+                    "a change that may have cascaded from {} to {child} through foreign key `{}`; the source applied it for \
+                     another job or as a replica, and does not log the cascades of such changes",
+                    key.parent, key.name
+                ),
+                "cascades that are logged, or that a MySQL target can repeat",
+                "with a MySQL target, replicate both tables with all rows, columns and operations; otherwise, use the server on \
+                 which the change originated as the source. Then run `peer resync JOB`",
+            ));
+        }
         let Some(table) = table else { return Ok(None) };
         if table.id == origin_mark::PROGRESS {
             return Ok(self.record_progress(id, event_kind, body));

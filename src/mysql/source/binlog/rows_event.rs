@@ -33,6 +33,13 @@ const NO_FOREIGN_KEY_CHECKS: u16 = 0x02;
 /// The server enforces foreign keys above the storage engine, and logs cascaded changes (9.6).
 const SQL_FOREIGN_KEYS: u16 = 0x10;
 
+/// Whether the storage engine performed the cascades of this rows event, so that they are not in the binary log.
+pub(crate) fn omits_cascades(body: &[u8]) -> bool {
+    let mut cursor = ByteCursor::new(body);
+    let flags = cursor.skip(6).and_then(|()| cursor.uint(2));
+    flags.is_some_and(|flags| flags & usize::from(NO_FOREIGN_KEY_CHECKS | SQL_FOREIGN_KEYS) == 0)
+}
+
 pub(crate) fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let head = RowsHead::read(event_kind, body, table)?;
     let changes = if head.is_full(table) {
@@ -46,7 +53,7 @@ pub(crate) fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result
         ));
     }
     match &table.referenced {
-        Some(columns) if head.flags & (NO_FOREIGN_KEY_CHECKS | SQL_FOREIGN_KEYS) == 0 => {
+        Some(columns) if omits_cascades(body) => {
             let marked = |change: Change| {
                 let is_cascading = is_cascading(&change, columns, &table.layout)?;
                 let change = without_hidden_columns(change, table)?;
@@ -105,7 +112,6 @@ fn decode_full_rows(event_kind: u8, bytes: Bytes, table: &ScopeTable) -> Result<
 }
 
 pub(crate) struct RowsHead<'a> {
-    flags: u16,
     /// Columns of the first image of each change.
     pub present: &'a [u8],
     /// Columns of the second image; equal to `present` if there is only one image.
@@ -120,9 +126,8 @@ impl<'a> RowsHead<'a> {
         const WRONG: CorruptEvent = CorruptEvent("rows event");
         let is_partial_json = event_kind == kind::PARTIAL_UPDATE_ROWS;
         let mut cursor = ByteCursor::new(body);
-        // Skip the table ID.
-        cursor.skip(6).ok_or(WRONG)?;
-        let flags = cursor.uint(2).and_then(|flags| u16::try_from(flags).ok()).ok_or(WRONG)?;
+        // Skip the table ID and the flags.
+        cursor.skip(8).ok_or(WRONG)?;
         if is_partial_json || matches!(event_kind, kind::WRITE_ROWS | kind::UPDATE_ROWS | kind::DELETE_ROWS) {
             // Skip the extra row information, whose length includes the length field itself.
             let extra = cursor.uint(2).ok_or(WRONG)?;
@@ -141,7 +146,6 @@ impl<'a> RowsHead<'a> {
             present
         };
         Ok(Self {
-            flags,
             present,
             present_after,
             is_partial_json,

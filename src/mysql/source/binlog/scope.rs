@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
+use std::slice;
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -17,6 +18,7 @@ use crate::core::ddl::statement::{self, DdlStatement, TableBody};
 use crate::core::row::cascade::referenced;
 use crate::core::row::layout::RowLayout;
 use crate::core::schema::column::ColumnDefinition;
+use crate::core::schema::constraint::ForeignKey;
 use crate::core::scope::selection::SelectedTable;
 use crate::core::scope::selector::TableSelector;
 use crate::core::sql::token::ParseMode;
@@ -26,8 +28,9 @@ use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::recomputation::is_computable;
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{Cascade, Column, ColumnKind, SchemaId, TableName, TableSchema};
 use crate::mysql::flavor::Flavor;
+use crate::mysql::schema::cascades;
 use crate::mysql::source::binlog::event::Query;
 use crate::mysql::source::binlog::ghost_rows::{GHOST, GhostRows};
 use crate::mysql::source::binlog::query_session::{self, updated_schemas};
@@ -39,6 +42,8 @@ pub(super) const HIDDEN_COLUMN: &str = "";
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
     schemas: HashMap<String, HashMap<String, Arc<ScopeTable>>>,
+    /// The tables that have a cascading foreign key.
+    children: Vec<Arc<ScopeTable>>,
     /// What the job selects. `None` if only existing tables count.
     wanted: Option<TableSelector>,
     /// The names of the existing tables, plus the table names that the job lists explicitly.
@@ -196,8 +201,10 @@ impl Scope {
             names_known.push(name.clone());
             schemas.entry(name.schema).or_default().insert(name.table, table);
         }
+        let is_child = |table: &&Arc<ScopeTable>| table.schema.definition.cascading_keys().next().is_some();
         Self {
             names: ReplicatedNames::new(&names_known),
+            children: schemas.values().flat_map(HashMap::values).filter(is_child).cloned().collect(),
             schemas,
             wanted,
             names_known,
@@ -290,6 +297,41 @@ impl Scope {
         // Names in table maps are UTF-8, so a name that is not valid UTF-8 cannot be in scope.
         let schema = std::str::from_utf8(schema).ok()?;
         self.schemas.get(schema)?.get(std::str::from_utf8(table).ok()?)
+    }
+
+    /// Returns the foreign keys through which an unlogged cascade from `table` may reach the job's tables without being repeated
+    /// on the target. `covered` is the transaction, if its changes to `table` are ignored because the copy includes them.
+    ///
+    /// A server that logs its own cascades still omits those of the row events that it applies for another job or as a replica.
+    /// The job was not checked for that case. On any other server it was, so the result is empty.
+    pub(super) fn lost_cascades(&self, table: &TableName, covered: Option<&TransactionId>) -> Vec<(TableName, ForeignKey)> {
+        if self.has_unlogged_cascades {
+            return Vec::new();
+        }
+        let parent = self.known(table);
+        let is_lost = |child: &TableSchema, key: &ForeignKey| match parent {
+            Some(parent) => {
+                let is_repeated = |cascade: &Cascade| {
+                    cascade.constraint == key.name
+                        && cascades::unsupported_reason(child, cascade, slice::from_ref(&parent.schema), |_| true).is_none()
+                };
+                key.parent == *table && !(covered.is_none() && child.cascades.iter().any(is_repeated))
+            }
+            // The foreign keys of tables outside the job are unknown, so a cascade may pass from one such table to another.
+            None => key.parent.schema == table.schema && self.known(&key.parent).is_none(),
+        };
+        let mut lost = Vec::new();
+        let is_covered = |child: &&Arc<ScopeTable>| covered.is_some_and(|gtid| child.since.contains(gtid));
+        for child in self
+            .children
+            .iter()
+            .filter(|child| !is_covered(child))
+            .map(|child| &child.schema)
+        {
+            let keys = child.definition.cascading_keys().filter(|key| is_lost(child, key));
+            lost.extend(keys.map(|key| (child.name.clone(), key.clone())));
+        }
+        lost
     }
 
     /// Returns the ghost table with this name, if any. Its rows are counted but not replicated.

@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::core::schema::constraint::ForeignKey;
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
-use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent};
+use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::scope::{HIDDEN_COLUMN, Scope, ScopeTable};
 
@@ -37,11 +38,13 @@ pub(crate) struct TableMaps {
     known: HashMap<u64, CachedMap>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CachedMap {
     /// The body of the table map event. A later event with the same ID and body is not checked again.
     body: Box<[u8]>,
     table: Option<Arc<ScopeTable>>,
+    /// See `Scope::lost_cascades`.
+    lost_cascades: Vec<(TableName, ForeignKey)>,
 }
 
 impl TableMaps {
@@ -49,6 +52,18 @@ impl TableMaps {
     /// of scope.
     pub(crate) fn table(&self, id: u64) -> Option<Option<&Arc<ScopeTable>>> {
         self.known.get(&id).map(|known| known.table.as_ref())
+    }
+
+    /// Returns a child table and its foreign key, if an unlogged cascade of this rows event would not reach the target.
+    pub(crate) fn lost_cascade(&self, id: u64, event_kind: u8) -> Option<&(TableName, ForeignKey)> {
+        self.known.get(&id)?.lost_cascades.iter().find(|(_, key)| {
+            let [on_delete, on_update] = key.effects();
+            match event_kind {
+                kind::WRITE_ROWS | kind::WRITE_ROWS_V1 => false,
+                kind::DELETE_ROWS | kind::DELETE_ROWS_V1 => on_delete.is_some(),
+                _ => on_update.is_some(),
+            }
+        })
     }
 
     pub(crate) fn is_in_schema(&self, id: u64, schema: &str, ignores_case: bool) -> bool {
@@ -60,13 +75,7 @@ impl TableMaps {
 
     /// Treats a table ID as out of scope until the next table map redefines it.
     pub(crate) fn ignore(&mut self, id: u64) {
-        self.known.insert(
-            id,
-            CachedMap {
-                body: Box::default(),
-                table: None,
-            },
-        );
+        self.known.insert(id, CachedMap::default());
     }
 
     /// Forgets all IDs, because a restarted server assigns them again.
@@ -100,13 +109,23 @@ impl TableMaps {
         // If the table's definition was read after this transaction, the copy already includes these rows, and the definition may
         // be newer than this map.
         let is_covered = |table: &Arc<ScopeTable>| of.is_some_and(|(gtid, _)| table.since.contains(gtid));
-        if table.as_ref().is_some_and(is_covered) {
+        let is_covered = table.as_ref().is_some_and(is_covered);
+        let name = TableName::new(String::from_utf8_lossy(map.schema), String::from_utf8_lossy(map.table));
+        let lost_cascades = scope.lost_cascades(&name, of.map(|(gtid, _)| gtid).filter(|_| is_covered));
+        if is_covered {
             // A prepared XA transaction takes effect only when it commits, and its table cannot be altered before then. If its
             // table map does not match the definition, the transaction must therefore have ended before the definition was read.
             let may_end_later = of.is_some_and(|(_, may_wait)| may_wait);
             let table = table.filter(|table| may_end_later && check(&table.schema, &map).is_ok());
             let body = Box::default();
-            self.known.insert(id, CachedMap { body, table });
+            self.known.insert(
+                id,
+                CachedMap {
+                    body,
+                    table,
+                    lost_cascades,
+                },
+            );
             return Ok(());
         }
         if let Some(table) = &table {
@@ -117,6 +136,7 @@ impl TableMaps {
             CachedMap {
                 body: body.into(),
                 table,
+                lost_cascades,
             },
         );
         Ok(())
