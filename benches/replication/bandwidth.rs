@@ -13,12 +13,12 @@ use crate::support::servers::servers;
 use crate::workload::Table;
 use crate::{Options, copy, latency, link};
 
-const RATE: u64 = 12_500_000;
+pub const RATE: u64 = 12_500_000;
 const ROW_BYTES: u64 = 1_000;
 /// Rows in one transaction of the backlog.
 const TRANSACTION_ROWS: u64 = 20;
 
-fn incompressible(rows: u64) -> [Table; 1] {
+pub fn incompressible(rows: u64) -> [Table; 1] {
     [Table {
         name: "t".into(),
         columns: format!("id INT NOT NULL PRIMARY KEY, v VARBINARY({ROW_BYTES}) NOT NULL"),

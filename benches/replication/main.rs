@@ -21,6 +21,7 @@ mod native;
 mod pauses;
 mod peers;
 mod report;
+mod resync;
 mod tpcc;
 mod workload;
 
@@ -122,6 +123,9 @@ async fn main() {
     harness::set_durability(support::servers::servers().target, !options.is_relaxed).await;
     if options.only.is_empty() || options.only.iter().any(|only| only.starts_with("line")) {
         bandwidth::run(&options).await;
+    }
+    if options.wants("resync") {
+        resync::run(&options).await;
     }
     let mut report = Report::default();
     let builds = peers::builds(&options);

@@ -78,6 +78,10 @@ impl Build {
         self.cluster.members.iter().map(TestPeer::pid).collect()
     }
 
+    pub fn peak_mib(&self) -> u64 {
+        self.cluster.members.iter().map(TestPeer::peak_mib).max().unwrap_or(0)
+    }
+
     /// Where its jobs keep their progress on the target. The tables there may differ between versions.
     pub fn meta_schema(&self) -> String {
         format!("bench_meta_{}", self.name)

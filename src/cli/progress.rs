@@ -214,7 +214,8 @@ mod tests {
     use crate::core::health::summary::Desired;
 
     fn copying() -> StatusView {
-        let table = |name: &str, rows| TableProgress { resync: None,
+        let table = |name: &str, rows| TableProgress {
+            resync: None,
             schema: "shop".into(),
             table: name.into(),
             state: "copying".into(),

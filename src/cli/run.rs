@@ -235,9 +235,14 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
         }
         Command::Resync(resync) if !resync.yes => {
             let tables: Vec<String> = resync.tables.iter().map(ToString::to_string).collect();
-            let tables = if tables.is_empty() { "all tables".to_owned() } else { tables.join(", ") };
-            let question =
-                format!("replace the rows of {tables} on the target with those of the source (for Kafka: publish all rows again)?");
+            let tables = if tables.is_empty() {
+                "all tables".to_owned()
+            } else {
+                tables.join(", ")
+            };
+            let question = format!(
+                "replace the rows of {tables} on the target with those of the source (for Kafka: publish all rows again)?"
+            );
             ("resync", &resync.job, question)
         }
         _ => return Ok(()),

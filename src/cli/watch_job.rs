@@ -147,7 +147,8 @@ mod tests {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.state = JobPhase::Copying;
         view.headline = "orders is copying.".into();
-        view.copy.tables_detail = vec![TableProgress { resync: None,
+        view.copy.tables_detail = vec![TableProgress {
+            resync: None,
             schema: "shop".into(),
             table: "orders".into(),
             state: "copying".into(),

@@ -11,6 +11,7 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::NodeId;
+use crate::core::job::remedy::Remedy;
 use crate::core::job::status::ErrorReport;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
@@ -97,6 +98,7 @@ pub struct DatabaseFailure {
     /// The source transaction of a conflict.
     pub gtid: Option<String>,
     pub fix: Redactable,
+    pub remedy: Option<Remedy>,
     pub disposition: Disposition,
     /// Whether the server denied access. This can be fixed on the server, without changing the job.
     pub is_denied: bool,
@@ -253,6 +255,7 @@ impl FlowError {
             summary: self.summary(),
             gtid: self.conflict_gtid(),
             fix: self.fix(),
+            remedy: self.remedy(),
             faults: self.faults().to_vec(),
             repeated: None,
         }
@@ -288,6 +291,15 @@ impl FlowError {
             Self::Database(failure) => failure.summary.clone(),
             Self::Reported { peer, report } => Some(redactable!("{} (source task on `{peer}`)", report.summary.as_ref()?)),
             Self::Refused(Faults(faults)) if faults.len() > 1 => Some(faults[0].one_line()),
+            _ => None,
+        }
+    }
+
+    fn remedy(&self) -> Option<Remedy> {
+        match self {
+            Self::Reported { report, .. } => report.remedy.clone(),
+            _ if matches!(self.code(), ErrorCode::HistoryChanged | ErrorCode::ProgressLost) => Some(Remedy::Resync),
+            Self::Database(failure) => failure.remedy.clone(),
             _ => None,
         }
     }
@@ -368,6 +380,7 @@ mod tests {
                 summary: None,
                 gtid: None,
                 fix: Redactable::default(),
+                remedy: None,
                 disposition: Disposition::Replace,
                 is_denied: false,
                 cause: "no login".into(),

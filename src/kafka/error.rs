@@ -237,6 +237,7 @@ impl From<KafkaError> for FlowError {
                     gtid: None,
                     code: fault.code,
                     fix: fault.fix,
+                    remedy: None,
                     disposition: error.disposition(),
                     is_denied: error.is_denied(),
                     cause: Box::new(error),

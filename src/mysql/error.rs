@@ -15,6 +15,7 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Epoch;
+use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
@@ -157,6 +158,15 @@ pub enum Error {
         expected: String,
         fix: String,
     },
+    /// The source no longer has the binary log of transactions that the target lacks.
+    #[error("{address}: the binary log for {missing} has been purged, or was never written")]
+    BinlogPurged {
+        /// `host:port`.
+        address: String,
+        missing: String,
+        /// Whether the transactions are few enough for `peer skip`.
+        is_skippable: bool,
+    },
     /// A refusal with its own error code. An operator must act.
     #[error("{}", self.message())]
     Refused(Box<Fault>),
@@ -175,7 +185,7 @@ pub enum Error {
         /// Description of what was found, including the statement text.
         found: Redactable,
         expected: String,
-        fix: String,
+        fix: Fix,
     },
     /// The job's previous owner died during a schema change, and it is unknown whether the change ran. Nothing has been
     /// applied since. An operator must act.
@@ -255,10 +265,34 @@ pub enum Error {
     },
 }
 
+/// Advice for an operator. If it has a remedy, `peer status` appends the remedy's commands to the text.
+#[derive(Debug)]
+pub struct Fix {
+    pub text: String,
+    pub remedy: Option<Remedy>,
+}
+
+impl Fix {
+    pub(crate) fn with_remedy(text: impl Into<String>, remedy: Remedy) -> Self {
+        Self {
+            text: text.into(),
+            remedy: Some(remedy),
+        }
+    }
+}
+
+impl<T: Into<String>> From<T> for Fix {
+    fn from(text: T) -> Self {
+        Self {
+            text: text.into(),
+            remedy: None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MismatchedRow {
-    /// `schema.table`.
-    pub table: String,
+    pub table: TableName,
     pub kind: ConflictKind,
     /// Whether the conflict is with a different row, which already has one of this row's new unique key values.
     pub is_unique_violation: bool,
@@ -458,6 +492,7 @@ impl Error {
             | Self::Unexpected { .. }
             | Self::RowMismatch { .. }
             | Self::Unsuitable { .. }
+            | Self::BinlogPurged { .. }
             | Self::Refused(_)
             | Self::ForeignProgress { .. }
             | Self::NotReplicable { .. }
@@ -540,7 +575,7 @@ impl Error {
             Self::FenceLost { .. } => ErrorCode::FenceLost,
             Self::WrongPredecessor { .. } => ErrorCode::TargetPositionMoved,
             Self::RowMismatch { .. } => ErrorCode::RowConflict,
-            Self::Unsuitable { .. } => ErrorCode::Unsuitable,
+            Self::Unsuitable { .. } | Self::BinlogPurged { .. } => ErrorCode::Unsuitable,
             Self::Refused(fault) => fault.code,
             Self::ForeignProgress { .. } => ErrorCode::ForeignProgress,
             Self::BadRow { .. } => ErrorCode::UnreadableRow,
@@ -570,6 +605,7 @@ impl Error {
             | Self::PinMismatch { address, .. }
             | Self::UnprovenServer { address, .. }
             | Self::Unexpected { address, .. }
+            | Self::BinlogPurged { address, .. }
             | Self::BrokenStream { address, .. } => format!("database {address}"),
             Self::FenceLost { .. } | Self::FencedOut { .. } | Self::WrongPredecessor { .. } | Self::ForeignProgress { .. } => {
                 "target".into()
@@ -607,6 +643,7 @@ impl From<Error> for FlowError {
             summary: error.summary(),
             gtid: error.conflict_gtid(),
             fix: error.fix(),
+            remedy: error.remedy(),
             disposition: error.disposition(),
             is_denied: error.code().is_fixable_on_server(),
             cause: Box::new(error),

@@ -1,9 +1,11 @@
 //! What an operator can do about each database error.
 //!
-//! These texts are shown after the message of a `mysql::error::Error`. This module makes no decisions.
+//! These texts are shown after the message of a `mysql::error::Error`. A text omits the commands of the error's `Remedy`, which
+//! `peer status` appends.
 
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
+use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
@@ -17,15 +19,37 @@ pub(super) const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140,
 pub(crate) const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the server's data directory";
 
-/// The fix of last resort: copy everything again. The tables are dropped, because their definitions may have changed too.
-pub(crate) const COPY_AGAIN: &str =
-    "copy the tables again: run `peer purge JOB`, and submit the job with existing_table = \"drop\" under [sink]";
+/// The last step of a fix that begins with a manual step.
+pub(crate) const RESYNC: &str = "run `peer resync JOB`";
 
 /// The fix for a generated column whose values the job needs but the source does not log.
 pub(crate) const GENERATE_OR_OMIT: &str = "create the table on the target yourself, with an equivalent expression for the generated column, \
     or omit the column from `columns` in the table's [[tables]] entry";
 
 impl Error {
+    /// Returns what makes the job continue without a manual step, if anything does.
+    pub(crate) fn remedy(&self) -> Option<Remedy> {
+        let resync = |table: &TableName| Remedy::ResyncTable {
+            target: Box::new(table.clone()),
+        };
+        match self {
+            Self::BinlogPurged { .. } | Self::Server { code: 1236, .. } => Some(Remedy::Resync),
+            Self::Server {
+                code: 1146,
+                table: Some(table),
+                ..
+            } => Some(resync(table)),
+            // A conflict in a copied row would recur, and only a policy can decide between concurrent changes.
+            Self::RowMismatch { row, gtid, .. } if !gtid.is_empty() && row.kind != ConflictKind::Concurrent => {
+                Some(resync(&row.table))
+            }
+            Self::InTransaction { error, .. } => error.remedy(),
+            Self::NotReplicable { fix, .. } => fix.remedy.clone(),
+            Self::DdlWaits { .. } | Self::NotSkippable { .. } => Some(Remedy::Approve),
+            _ => None,
+        }
+    }
+
     pub fn fix(&self) -> Redactable {
         match self {
             Self::Unreachable { .. } => {
@@ -90,10 +114,17 @@ impl Error {
                 "{}; to skip the transaction, run `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB`",
                 error.fix()
             ),
-            Self::Unsuitable { fix, .. }
-            | Self::Waiting { fix, .. }
-            | Self::Failover { fix, .. }
-            | Self::NotReplicable { fix, .. } => fix.into(),
+            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } => fix.into(),
+            Self::NotReplicable { fix, .. } => fix.text.as_str().into(),
+            Self::BinlogPurged { is_skippable, .. } => {
+                let skip = if *is_skippable {
+                    ". If these transactions changed no table of the job, you can run `peer skip JOB GTID --reason TEXT` for each \
+                     of them, and then `peer restart JOB`"
+                } else {
+                    ""
+                };
+                format!("keep the binary logs for longer than the job's longest pause{skip}").into()
+            }
             Self::DdlFailed { .. } => {
                 "remove the cause of the error, or change the tables on the target manually so that their definitions match the \
                  source; then run `peer restart`"
@@ -104,8 +135,7 @@ impl Error {
                  job skips the statement if the table has the expected definition, and otherwise runs it again"
             ),
             Self::DdlWaits { .. } => {
-                "run `peer resume` to apply the statement. Alternatively, make the change on the target manually and then run \
-                 `peer resume`; the job detects that the change has been made"
+                "review the statement. If you make the change on the target manually, the job detects that when it continues"
                     .into()
             }
             Self::ShardsDisagree { .. } => {
@@ -114,8 +144,8 @@ impl Error {
                     .into()
             }
             Self::NotSkippable { .. } => {
-                "run `peer restart JOB` to apply the statement anyway. Alternatively, alter the tables on the target manually to \
-                 match the source and then run `peer restart JOB`; the job detects that the change has been made"
+                "let the job apply the statement anyway. If you alter the tables on the target manually to match the source, the \
+                 job detects that when it continues"
                     .into()
             }
             Self::BrokenStream { .. } => {
@@ -196,10 +226,8 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
         1021 | 1114 => "free up disk space on the server; the operation is retried automatically".into(),
         1153 | 1301 | 3068 => "SET PERSIST max_allowed_packet = 1073741824 -- on the target".into(),
         1220 => "the binary log has an event larger than max_allowed_packet: SET PERSIST max_allowed_packet = 1073741824 -- on the source".into(),
-        1236 => format!(
-            "if the server refuses an anonymous transaction, set gtid_mode = ON_PERMISSIVE until the job has caught up, and run `peer restart JOB`. \
-             Otherwise the source's binary log was purged, reset or restored, so {COPY_AGAIN}"
-        ),
+        1236 => "if the server refuses an anonymous transaction, set gtid_mode = ON_PERMISSIVE until the job has caught up, and run \
+            `peer restart JOB`. Otherwise the source's binary log was purged, reset or restored".into(),
 
         // Errors in table definitions.
         1064 => format!(
@@ -244,7 +272,7 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
             the job"),
 
         // Errors in rows.
-        1146 => format!("restore {table} on the target, including its rows, or {COPY_AGAIN}"),
+        1146 => format!("if {table} was renamed or has a current backup, restore it on the target, including its rows"),
         1054 => format!("restore column `{named}` of {table} on the target"),
         1048 | 1364 => format!("make column `{named}` of {table} nullable on the target, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("change column `{named}` of {table} on the target to the same type as on the source"),

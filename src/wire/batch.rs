@@ -15,6 +15,7 @@ use crate::core::row::image::PartialRow;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::resync_step::StepContent;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::stream::transaction_set::{PositionError, TransactionSet};
@@ -22,7 +23,6 @@ use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
-use crate::core::stream::resync_step::StepContent;
 use crate::wire::resync_head::ResyncHead;
 use crate::wire::txn_head::{DetailsHead, GtidHead, TxnHead};
 pub use crate::wire::weight::{change_bytes, item_bytes};
@@ -635,7 +635,8 @@ mod tests {
             since: set("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9"),
             rows_estimate: Some(7),
         };
-        Item::Scope(Box::new(ScopeChange { restart: None,
+        Item::Scope(Box::new(ScopeChange {
+            restart: None,
             scope: JobScope::new(vec![table().name], Selection::default(), [("shop.o".to_owned(), 3)].into()),
             leaving: leaving.into_iter().map(|table| TableName::new("shop", table)).collect(),
             copied: vec![by],

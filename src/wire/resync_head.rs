@@ -45,9 +45,10 @@ impl ResyncHead {
             acknowledged: step.acknowledged.as_ref().map(ToString::to_string),
             content: match &step.content {
                 StepContent::Summary(sums) => ContentHead::Summary(sums.clone()),
-                StepContent::Listing { differing, rows } => {
-                    ContentHead::Listing(differing.to_vec(), rows.iter().map(|row| (row.identity, row.digest)).collect())
-                }
+                StepContent::Listing { differing, rows } => ContentHead::Listing(
+                    differing.to_vec(),
+                    rows.iter().map(|row| (row.identity, row.digest)).collect(),
+                ),
                 StepContent::Rows { rows, compared, is_last } => ContentHead::Rows {
                     lengths: rows.iter().map(length).collect(),
                     compared: *compared,
@@ -61,7 +62,10 @@ impl ResyncHead {
     pub(super) fn into_step(self, row: impl FnMut(u32) -> Result<Row, WireError>) -> Result<ResyncStep, WireError> {
         let has_all_sums = !matches!(&self.content, ContentHead::Summary(sums) if sums.len() != self.buckets as usize);
         if self.buckets == 0 || !has_all_sums {
-            return Err(WireError::malformed("a step of a resynchronization", "a wrong number of buckets"));
+            return Err(WireError::malformed(
+                "a step of a resynchronization",
+                "a wrong number of buckets",
+            ));
         }
         let acknowledged = self.acknowledged.as_deref().map(TransactionSet::parse).transpose();
         Ok(ResyncStep {
@@ -78,7 +82,10 @@ impl ResyncHead {
                 ContentHead::Summary(sums) => StepContent::Summary(sums),
                 ContentHead::Listing(differing, rows) => StepContent::Listing {
                     differing: differing.into(),
-                    rows: rows.into_iter().map(|(identity, digest)| RowHash { identity, digest }).collect(),
+                    rows: rows
+                        .into_iter()
+                        .map(|(identity, digest)| RowHash { identity, digest })
+                        .collect(),
                 },
                 ContentHead::Rows {
                     lengths,

@@ -3,9 +3,9 @@
 //! `batch` does the encoding. For the size of a change in memory, see `Change::memory_bytes`.
 
 use crate::core::row::change::{Change, Key, Row};
-use crate::core::stream::resync_step::StepContent;
 use crate::core::stream::item::Item;
 use crate::core::stream::log_details::LogDetails;
+use crate::core::stream::resync_step::StepContent;
 use crate::wire::batch::{catalog_json, ddl_json, scope_json};
 use crate::wire::frame::DATA_BYTES_MAX;
 

@@ -21,12 +21,9 @@ fn await_suggested_fix(cluster: &TestCluster, words: &[&str]) -> Value {
     error
 }
 
-fn purge_and_resubmit(cluster: &TestCluster, existing_table: &str) {
-    let setting = format!("existing_table = \"{existing_table}\"");
-    await_suggested_fix(cluster, &["peer purge", &setting]);
-    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
-    cluster.cli(&["submit", &cluster.edited_file(&[("[sink]", &format!("[sink]\n{setting}"))])]);
-    cluster.await_state("streaming");
+fn resync_as_suggested(cluster: &TestCluster) {
+    await_suggested_fix(cluster, &["peer resync"]);
+    cluster.run_suggested_commands();
     cluster.await_equal(LIMIT);
 }
 
@@ -95,16 +92,7 @@ fn suggested_fix_repairs_a_target_only_check_constraint() {
 fn suggested_fix_recovers_from_a_statement_format_change() {
     let cluster = TestCluster::streaming("statement", &["t"]);
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
-    let (error, job) = (
-        await_suggested_fix(&cluster, &["peer skip", "peer resync", "peer restart"]),
-        &cluster.job.name,
-    );
-    let words = error["text"].as_str().unwrap().split(' ');
-    let gtid = words.skip_while(|word| *word != "transaction").nth(1).unwrap();
-    cluster.cli(&["skip", job, gtid, "--reason", "the table is copied again"]);
-    cluster.cli(&["resync", job, "--table", &cluster.expand("{}.t"), "--yes"]);
-    cluster.job_command("restart");
-    cluster.await_equal(LIMIT);
+    resync_as_suggested(&cluster);
 }
 
 #[test]
@@ -113,7 +101,7 @@ fn suggested_fix_recovers_from_unlogged_ddl() {
     let cluster = TestCluster::streaming("unlogged", &["t"]);
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
-    purge_and_resubmit(&cluster, "drop");
+    resync_as_suggested(&cluster);
 }
 
 #[test]
@@ -128,5 +116,5 @@ fn suggested_fix_recovers_from_a_purged_binlog() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')"]);
     cluster.purge_source_logs();
     cluster.peers.restart_all();
-    purge_and_resubmit(&cluster, "truncate");
+    resync_as_suggested(&cluster);
 }

@@ -118,7 +118,7 @@ fn errors_with_values() -> Vec<Error> {
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
             is_unique_violation: false,
-            table: "s.t".into(),
+            table: peer::core::table::schema::TableName::new("s", "t"),
             kind: ConflictKind::Missing,
             operation: "update".into(),
             key: value(),
@@ -133,7 +133,7 @@ fn errors_with_values() -> Vec<Error> {
             gtid: gtid(),
             found: value(),
             expected: String::new(),
-            fix: String::new(),
+            fix: String::new().into(),
         },
         Error::DdlFailed {
             gtid: gtid(),

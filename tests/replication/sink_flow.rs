@@ -304,6 +304,7 @@ async fn only_fatal_source_errors_stop_the_job() {
         code: code.parse().unwrap(),
         text: "no".into(),
         fix: "do".into(),
+        remedy: None,
         faults: Vec::new(),
         summary: None,
         gtid: None,

@@ -360,7 +360,7 @@ fn start_position_between_prepare_and_commit_is_refused() {
     cluster.cli(&["submit", &path]);
     let text = failure(&cluster);
     assert!(
-        text.contains("XA COMMIT X'6561726c79',X'',1") && text.contains("copy the tables again"),
+        text.contains("XA COMMIT X'6561726c79',X'',1") && text.contains("cannot be read from the binary log"),
         "{text}"
     );
 }

@@ -16,7 +16,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[ignore = "needs MySQL"]
 fn only_differing_rows_are_sent_and_written() {
     let builder = TestCluster::builder("resyncdelta").tables(&["t"]);
-    let cluster = builder.columns("id INT PRIMARY KEY, v VARBINARY(500), j JSON").one_peer().build();
+    let cluster = builder
+        .columns("id INT PRIMARY KEY, v VARBINARY(500), j JSON")
+        .one_peer()
+        .build();
     cluster.on_source(&[&fill("t", 5000, "2 * n, RANDOM_BYTES(500), JSON_OBJECT('n', n / 2)")]);
     cluster.start_job();
     cluster.on_target(&[
@@ -94,7 +97,10 @@ fn stale_unique_values_are_repaired_under_writes_and_a_kill() {
 #[test]
 #[ignore = "needs MySQL"]
 fn cascades_during_a_resync_reach_all_children() {
-    let cluster = TestCluster::builder("resynccascade").tables(&["t", "child"]).one_peer().build();
+    let cluster = TestCluster::builder("resynccascade")
+        .tables(&["t", "child"])
+        .one_peer()
+        .build();
     cluster.on_source(&[
         "ALTER TABLE {}.child ADD parent INT, ADD FOREIGN KEY (parent) REFERENCES {}.t (id) ON DELETE CASCADE",
         &fill("t", 10, "n, 'p'"),

@@ -15,7 +15,6 @@ fn resync(cluster: &TestCluster, job: &str, options: &[&str]) -> Value {
 }
 
 fn await_up_to_date(cluster: &TestCluster, job: &str) -> Value {
-    cluster.cli(&["wait", job, "--timeout", "60s"]);
     let is_current = |status: &Value| status["state"] == "streaming" && status["caught_up"] == true;
     TestCluster::await_job(cluster.peers.any(), job, "the job is up to date", is_current)
 }

@@ -36,11 +36,12 @@ fn unsafe_change_keeps_truncated_rows_and_target_only_columns_and_indexes() {
     cluster.await_rows(servers().target, "1a,2b,3c");
     cluster.on_target(&["UPDATE {}.t SET note = id", "UPDATE {}.t SET v = 'stale' WHERE id = 3"]);
     alter_online(&cluster, "ADD UNIQUE (v(5))");
-    let status = await_up_to_date(&cluster, &cluster.job.name);
+    let status = cluster.await_progress("the unique key is built", |status| {
+        status["caught_up"] == true && unique_keys(&cluster) == 2
+    });
     assert_eq!(counts(&status, "t"), [1, 0, 2]);
     cluster.await_rows(servers().target, "1a,2b,3c");
     assert_eq!(cluster.target_number("SELECT SUM(note) FROM {}.t FORCE INDEX (own)"), 6);
-    assert_eq!(unique_keys(&cluster), 2);
 }
 
 #[test]
@@ -63,7 +64,8 @@ fn shard_deletes_only_rows_in_its_own_range() {
     let mut cluster = TestCluster::builder("resyncshards").one_peer().build();
     for (table, filter) in [("low", "id < 10"), ("high", "id >= 10")] {
         cluster.on_source(&[&format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)")]);
-        let rule = format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nwhere = \"{filter}\"\nto = {{ table = \"t\" }}\n");
+        let rule =
+            format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nwhere = \"{filter}\"\nto = {{ table = \"t\" }}\n");
         cluster.job.extra += &cluster.expand(&rule);
     }
     cluster.on_source(&["INSERT INTO {}.low VALUES (1, 'a')", "INSERT INTO {}.high VALUES (11, 'k')"]);
@@ -103,8 +105,7 @@ fn pair_keeps_writes_in_transit_and_follows_an_unsafe_change() {
     sites.settle();
 
     alter_online(&sites, "ADD UNIQUE (v(5))");
-    await_up_to_date(&sites, "0-1");
-    sites.settle();
     sites.await_rows(sites.servers[1], "1new,3c,5e");
+    sites.settle();
     assert_eq!(unique_keys(&sites), 2);
 }

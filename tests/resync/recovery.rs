@@ -11,17 +11,28 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs MySQL"]
 fn job_continues_after_its_source_was_reset() {
-    let cluster = TestCluster::builder("resyncreset").private_source(&[]).tables(&["t"]).one_peer().start();
+    let cluster = TestCluster::builder("resyncreset")
+        .private_source(&[])
+        .tables(&["t"])
+        .one_peer()
+        .start();
     let job = &cluster.job.name;
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
     cluster.await_caught_up(&["t"]);
     cluster.cli(&["stop", job, "--fence"]);
     let executed = cluster.source_text("SELECT @@gtid_executed");
-    let reset = cluster.runtime.block_on(cluster.source.adapt_sql("RESET BINARY LOGS AND GTIDS"));
+    let reset = cluster
+        .runtime
+        .block_on(cluster.source.adapt_sql("RESET BINARY LOGS AND GTIDS"));
     cluster.on_source(&["DELETE FROM {}.t WHERE id = 1", "ALTER TABLE {}.t ADD n INT", &reset]);
     cluster.on_source(&["UPDATE {}.t SET v = 'x' WHERE id = 2"]);
     while cluster.source_text(&format!("SELECT GTID_SUBSET('{executed}', @@gtid_executed)")) == "0" {
-        cluster.on_source(&["BEGIN", "INSERT INTO {}.t (id) VALUES (0)", "DELETE FROM {}.t WHERE id = 0", "COMMIT"]);
+        cluster.on_source(&[
+            "BEGIN",
+            "INSERT INTO {}.t (id) VALUES (0)",
+            "DELETE FROM {}.t WHERE id = 0",
+            "COMMIT",
+        ]);
     }
     cluster.job_command("resume");
     cluster.await_failure("PEER1323");
@@ -44,7 +55,10 @@ fn each_loss_of_progress_needs_its_own_command() {
     let job = &cluster.job.name;
     for id in [1, 2] {
         cluster.cli(&["stop", job, "--fence"]);
-        cluster.on_target(&[&format!("DROP SCHEMA {}", cluster.schema.meta), "INSERT INTO {}.t VALUES (9, 'x')"]);
+        cluster.on_target(&[
+            &format!("DROP SCHEMA {}", cluster.schema.meta),
+            "INSERT INTO {}.t VALUES (9, 'x')",
+        ]);
         cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]);
         cluster.job_command("resume");
         cluster.await_failure("PEER1324");

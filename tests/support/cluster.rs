@@ -275,6 +275,16 @@ impl TestCluster {
         })
     }
 
+    /// Runs the commands that the job's failure suggests.
+    pub fn run_suggested_commands(&self) {
+        let status = self.await_status("the job stops", |status| status["failure"].is_object());
+        let commands: Vec<Vec<String>> = serde_json::from_value(status["failure"]["commands"].clone()).expect("argument lists");
+        assert!(!commands.is_empty(), "no commands: {:#}", status["failure"]);
+        for arguments in &commands {
+            self.cli(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
+        }
+    }
+
     /// Returns what a command that must fail has printed.
     pub fn refusal(&self, args: &[&str]) -> String {
         self.peers.any().json(args).expect_err("the command fails")

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -38,12 +39,19 @@ pub struct Bottleneck {
     line: Line,
     /// When each direction is free.
     free_at: Arc<Mutex<[Instant; 2]>>,
+    bytes: Arc<AtomicU64>,
 }
 
 impl Bottleneck {
     pub fn new(line: Line) -> Self {
         let free_at = Arc::new(Mutex::new([Instant::now(); 2]));
-        Self { line, free_at }
+        let bytes = Arc::default();
+        Self { line, free_at, bytes }
+    }
+
+    /// Returns the bytes of all datagrams that have passed in either direction.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// Leads a peer that connects, and one that is connected to, through it.
@@ -90,6 +98,7 @@ async fn pass(from: Arc<UdpSocket>, to: Arc<UdpSocket>, target: SocketAddr, bott
                         continue;
                     }
                     *free_at = starts + Duration::from_nanos(size as u64 * 1_000_000_000 / line.rate);
+                    bottleneck.bytes.fetch_add(size as u64, Ordering::Relaxed);
                     waiting.push_back((*free_at + line.delay, buffer[..size].to_vec()));
                 }
             }

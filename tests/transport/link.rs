@@ -468,6 +468,7 @@ async fn error_report_arrives_after_preceding_data() {
         code: ErrorCode::MissingPrivilege,
         text: "binlog purged".into(),
         fix: "copy again".into(),
+        remedy: None,
         faults: Vec::new(),
         summary: None,
         gtid: None,

@@ -24,13 +24,6 @@ fn insert(cluster: &TestCluster, ids: std::ops::Range<u32>) {
     cluster.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-fn submit_again(cluster: &TestCluster, edit: (&str, &str)) {
-    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
-    cluster.cli(&["submit", &cluster.edited_file(&[edit])]);
-    cluster.await_state("streaming");
-    cluster.await_equal(LIMIT);
-}
-
 fn await_headline(cluster: &TestCluster, words: &str) -> Value {
     cluster.await_status(words, |status| {
         status["headline"].as_str().is_some_and(|text| text.contains(words))
@@ -69,7 +62,8 @@ fn incomplete_binlog_stops_the_job() {
         "SET sql_log_bin = 0",
         "INSERT INTO {}.t VALUES (1, 'unlogged')",
     ]);
-    submit_again(&cluster, ("[sink]", "[sink]\nexisting_table = \"truncate\""));
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
@@ -89,7 +83,8 @@ fn restored_source_that_reuses_gtids_stops_the_job() {
     cluster.peers.restart_all();
     cluster.await_failure("PEER1323");
     assert_eq!(cluster.target_number("SELECT MAX(id) FROM {}.t"), 39);
-    submit_again(&cluster, ("[sink]", "[sink]\nexisting_table = \"truncate\""));
+    cluster.run_suggested_commands();
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
@@ -145,19 +140,15 @@ fn lost_progress_is_not_mistaken_for_a_first_start() {
     insert(&cluster, 0..1);
     cluster.await_equal(LIMIT);
     cluster.job_command("stop");
-    let stopped = cluster.await_status("its position is kept", |status| {
+    cluster.await_status("its position is kept", |status| {
         status["state"] == "stopped" && status["sink"]["peer"].is_null() && status["position"]["applied"].is_string()
     });
     cluster.on_target(&["DROP DATABASE {}_meta"]);
     insert(&cluster, 1..2);
     cluster.job_command("resume");
-    let failed = cluster.await_failure("PEER1324");
-    let fix = failed["errors"][0]["fix"].as_str().unwrap();
-    let start = fix.find("start = { gtid").unwrap_or_else(|| panic!("{fix}\n{stopped:#}"));
-    submit_again(
-        &cluster,
-        ("start = \"now\"", fix[start..].split_inclusive('}').next().unwrap()),
-    );
+    cluster.await_failure("PEER1324");
+    cluster.run_suggested_commands();
+    cluster.await_equal(LIMIT);
 }
 
 #[test]

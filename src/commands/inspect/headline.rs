@@ -297,6 +297,7 @@ pub(crate) mod tests {
             version: 1,
             peer: "bj-1".into(),
             error,
+            commands: Vec::new(),
             moves: 0,
         });
         StatusView {

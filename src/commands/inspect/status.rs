@@ -253,17 +253,14 @@ impl StatusView {
             view.retries = report.retries;
         }
         for retry in &mut view.retries {
-            retry.error.fix = retry.error.fix.map(|fix| with_job_name(fix, &record.name));
+            retry.error = with_commands(retry.error.clone(), record);
         }
         view.failure = FailureView::new(record);
         if let Some(failure) = &mut view.failure {
             failure.error.edit_text(|text| with_names(seen.roster, text));
         }
         view.reason = view.reason.map(|reason| reason.map(|text| with_names(seen.roster, text)));
-        let errors = report.errors.into_iter().rev().map(|error| ErrorReport {
-            fix: error.fix.map(|fix| with_job_name(fix, &record.name)),
-            ..error
-        });
+        let errors = report.errors.into_iter().rev().map(|error| with_commands(error, record));
         let runs = view.state.has_started() || view.state == JobPhase::Done;
         let is_well = runs && view.reason.is_none() && view.retries.is_empty();
         let is_old = |error: &ErrorReport| parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
@@ -534,6 +531,9 @@ pub struct FailureView {
     /// retrying cannot help. Otherwise, the job failed because it reached its limit of moves between peers.
     #[serde(flatten)]
     pub error: ErrorReport,
+    /// The arguments of the `peer` commands that make the job continue; empty if a person must act first.
+    #[serde(default)]
+    pub commands: Vec<Vec<String>>,
     pub moves: u32,
 }
 
@@ -546,29 +546,27 @@ impl FailureView {
             .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
         let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
         let job = &record.name;
-        let advice = cause.error.fix.map(|fix| match fix {
-            "" => "fix the cause of the error".to_owned(),
-            fix => with_job_name(fix, job),
-        });
+        let commands = cause.error.remedy.as_ref().map(|remedy| remedy.commands(record));
+        let commands = commands.unwrap_or_default();
+        let mut error = with_commands(cause.error.clone(), record);
+        if error.fix.is_empty() {
+            error.fix = "fix the cause of the error".into();
+        }
         let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
         let resume = if is_held {
             format!(", and `peer resume {job}`, because an operator has also paused or stopped it")
         } else {
             String::new()
         };
+        if hold.kind == HoldKind::Failed && commands.is_empty() {
+            error.fix = redactable!("{}; the job stays failed until `peer restart {job}`{resume}", error.fix);
+        }
         Some(Self {
             incarnation: cause.run.incarnation.0,
             version: cause.version,
             peer: hold.author.clone(),
-            error: ErrorReport {
-                fix: match hold.kind {
-                    HoldKind::Pause => advice,
-                    _ if advice.to_string().contains("`peer purge") && !is_held => advice,
-                    _ => redactable!("{}; the job stays failed until `peer restart {job}`{resume}", advice),
-                },
-                faults: Vec::new(),
-                ..cause.error.clone()
-            },
+            error,
+            commands,
             moves: cause.moves,
         })
     }
@@ -584,6 +582,19 @@ pub(super) fn with_peer_names(mut report: TaskReport, roster: &[Member]) -> Task
         *reason = reason.map(|text| with_names(roster, text));
     }
     report
+}
+
+/// Completes the fix of an error with the job's name and the commands of its remedy.
+fn with_commands(mut error: ErrorReport, record: &JobRecord) -> ErrorReport {
+    let sentence = error.remedy.take().and_then(|remedy| remedy.sentence(record));
+    error.fix = error.fix.map(|fix| {
+        let fix = with_job_name(fix, &record.name);
+        match &sentence {
+            Some(sentence) => format!("{fix}. {sentence}"),
+            None => fix,
+        }
+    });
+    error
 }
 
 /// Fills the job's name into the `peer` commands of a fix, so that they can be pasted. The SQL in a fix is left alone.

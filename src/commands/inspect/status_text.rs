@@ -13,10 +13,10 @@ use crate::commands::text::{
 use crate::commands::time_format::span;
 use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::JobPhase;
-use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
 use crate::core::job::task_report::RetryReport;
 use crate::core::printable::shortened;
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
@@ -364,15 +364,24 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
         write_wrapped(line, "", &text, width);
     }
     let mut found = ResyncCounts::default();
-    view.tables_detail.iter().filter_map(|table| table.resync).for_each(|counts| found.add(counts));
+    view.tables_detail
+        .iter()
+        .filter_map(|table| table.resync)
+        .for_each(|counts| found.add(counts));
     if view.tables_detail.iter().any(|table| table.resync.is_some()) {
         let text = format!("{} written, {} deleted", plural(found.written, "row"), count(found.deleted));
         write_field(line, "resync", &text);
     }
-    let kept = view.tables_detail.iter().filter_map(|table| Some((table, table.resync?.left)));
+    let kept = view
+        .tables_detail
+        .iter()
+        .filter_map(|table| Some((table, table.resync?.left)));
     for (table, left) in kept.filter(|(_, left)| *left > 0).take(LIST_MAX) {
         let rows = plural(left, "row");
-        let text = format!("{}.{}: kept {rows} that the source lacks and the job does not own", table.schema, table.table);
+        let text = format!(
+            "{}.{}: kept {rows} that the source lacks and the job does not own",
+            table.schema, table.table
+        );
         write_wrapped(line, "", &text, width);
     }
     let open: Vec<&TableProgress> = view.tables_detail.iter().filter(|t| t.state != "done").collect();

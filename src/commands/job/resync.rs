@@ -7,8 +7,6 @@ use clap::Args;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::commands::inspect::verify::Verify;
-use crate::core::verify::report::Repair;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::PeerCommand;
@@ -16,6 +14,7 @@ use crate::commands::arguments::{job_name, parse_field, table_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
+use crate::commands::inspect::verify::Verify;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
@@ -28,6 +27,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
+use crate::core::verify::report::Repair;
 
 const HELP: &str = "\
 Example: peer resync orders --table shop.items --yes
@@ -116,7 +116,12 @@ impl PeerCommand for Resync {
     fn check_for_shell(&self) -> Result<(), CommandError> {
         if self.dry_run {
             let fix = "type `verify JOB --repair dry`";
-            return Err(CommandError::usage("`resync`", "`--dry-run` in the shell", "the command line", fix));
+            return Err(CommandError::usage(
+                "`resync`",
+                "`--dry-run` in the shell",
+                "the command line",
+                fix,
+            ));
         }
         if self.yes {
             return Ok(());

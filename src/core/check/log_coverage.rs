@@ -93,8 +93,7 @@ impl LogSettings {
     }
 }
 
-const RECOVERY: &str = "changes are missing from the target: run `peer purge JOB`, and submit the job with existing_table = \"truncate\" under \
-     [sink]";
+const RECOVERY: &str = "changes are missing from the target: run `peer resync JOB`";
 
 #[cfg(test)]
 mod tests {

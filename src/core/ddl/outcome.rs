@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::reshape;
@@ -61,7 +61,9 @@ impl Entry {
         self.table.state.is_staged |= old_rows.needs_clearing() && is_visible;
         // A staging table is not visible, and is created again.
         let old_rows = match old_rows {
-            ExistingRowsAction::Compared | ExistingRowsAction::Emptied if self.table.state.is_staged => ExistingRowsAction::Dropped,
+            ExistingRowsAction::Compared | ExistingRowsAction::Emptied if self.table.state.is_staged => {
+                ExistingRowsAction::Dropped
+            }
             old_rows => old_rows,
         };
         let old = self

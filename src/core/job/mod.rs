@@ -10,6 +10,7 @@ pub(crate) mod pair;
 pub(crate) mod policy;
 pub mod record;
 pub(crate) mod register;
+pub mod remedy;
 pub mod resolve_request;
 pub(crate) mod setting;
 pub mod skip;

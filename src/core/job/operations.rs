@@ -7,7 +7,6 @@
 use itertools::Itertools;
 use serde_json::{Map, Value};
 
-use crate::core::scope::job_scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
@@ -20,6 +19,7 @@ use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
 use crate::core::job::versions::{self, past_specs};
 use crate::core::redactable::Redactable;
+use crate::core::scope::job_scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::TableName;
@@ -165,12 +165,19 @@ pub fn edit(
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
     let (mut record, mut spec) = resolved_spec(record)?;
     let version = record.version() + 1;
-    let causes: Vec<ErrorCode> = record.holds.values().filter_map(|hold| Some(hold.cause.as_ref()?.error.code)).collect();
+    let causes: Vec<ErrorCode> = record
+        .holds
+        .values()
+        .filter_map(|hold| Some(hold.cause.as_ref()?.error.code))
+        .collect();
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
         // These errors concern the target's rows, so the job can apply the rest of the log once it tolerates stale rows.
-        if !causes.iter().all(|code| matches!(code, ErrorCode::RowConflict | ErrorCode::StatementRefused)) {
+        if !causes
+            .iter()
+            .all(|code| matches!(code, ErrorCode::RowConflict | ErrorCode::StatementRefused))
+        {
             requests.push((NEW_POSITION.into(), version));
         }
         if causes.contains(&ErrorCode::ProgressLost) {

@@ -10,7 +10,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::default_value::is_default;
 use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
@@ -18,6 +17,7 @@ use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkStatus;
 use crate::core::redactable::Redactable;
+use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::stable_hash::hash64;
 
 /// Unknown fields, written by a newer version and preserved unchanged.
@@ -399,7 +399,10 @@ impl JobRecord {
 
     /// Returns the version that last requested a resync of all tables, or 0.
     pub fn last_full_resync(&self) -> u64 {
-        let requests = self.spec.values().filter_map(|entry| entry.spec["resyncs"][ALL_TABLES].as_u64());
+        let requests = self
+            .spec
+            .values()
+            .filter_map(|entry| entry.spec["resyncs"][ALL_TABLES].as_u64());
         requests.max().unwrap_or(0)
     }
 

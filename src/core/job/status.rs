@@ -5,7 +5,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::RowByRow;
 use crate::core::apply::writer_limit::WriterLimit;
@@ -13,9 +12,11 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, NodeId, Seq};
+use crate::core::job::remedy::Remedy;
 use crate::core::link::wait_clock::WaitTime;
 use crate::core::redactable::Redactable;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::verify::continuous::ContinuousReport;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -336,6 +337,9 @@ pub struct ErrorReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid: Option<String>,
     pub fix: Redactable,
+    /// What makes the job continue without a manual step, if anything does. `peer status` appends its commands to `fix`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<Remedy>,
     /// The individual faults if there is a complete list, as after preflight checks; otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
@@ -361,6 +365,7 @@ impl ErrorReport {
             summary: None,
             gtid: None,
             fix: fix.into(),
+            remedy: None,
             faults: Vec::new(),
             repeated: None,
         }

@@ -79,7 +79,10 @@ pub(crate) fn alignment(
     let has_alias = |index: &Index| {
         Some(&index.name) != row_key
             && current.index(&index.name).is_none()
-            && current.indexes.iter().any(|own| !is_own_name(&before, own) && is_same(index, own))
+            && current
+                .indexes
+                .iter()
+                .any(|own| !is_own_name(&before, own) && is_same(index, own))
     };
     after.indexes.retain(|index| !has_alias(index));
     for index in &mut after.indexes {

@@ -96,7 +96,10 @@ impl HeldChunk {
     /// Removes a held row and returns it. Among identical rows, one that the target has goes first, because it deletes one too.
     fn take(&mut self, identity: u64) -> Option<HeldRow> {
         let rows = self.rows.get_mut(&identity)?;
-        let at = rows.iter().position(|held| held.state == OnTarget::Present).or(rows.len().checked_sub(1))?;
+        let at = rows
+            .iter()
+            .position(|held| held.state == OnTarget::Present)
+            .or(rows.len().checked_sub(1))?;
         let held = rows.swap_remove(at);
         self.bytes = self.bytes.saturating_sub(held.row.memory_bytes());
         Some(held)
@@ -150,7 +153,11 @@ impl HeldChunk {
     }
 
     fn into_steps(self, has_key: bool) -> impl Iterator<Item = ResyncAction> {
-        let wanted = self.rows.into_values().flatten().filter(|held| held.state == OnTarget::Needed);
+        let wanted = self
+            .rows
+            .into_values()
+            .flatten()
+            .filter(|held| held.state == OnTarget::Needed);
         let wanted = wanted.map(|held| held.row.detached());
         let pieces: Vec<Vec<Row>> = if has_key {
             vec![wanted.collect()]
@@ -300,7 +307,11 @@ impl HeldChunks {
         let tables = (0..).map(SchemaId).zip(schemas);
         let unfinished: HashSet<_> = copy.iter().filter(|row| row.is_resyncing()).map(|row| &row.table).collect();
         Self {
-            unfinished: (tables.clone().filter(|(_, table)| unfinished.contains(&table.name)).map(|(id, _)| id)).collect(),
+            unfinished: (tables
+                .clone()
+                .filter(|(_, table)| unfinished.contains(&table.name))
+                .map(|(id, _)| id))
+            .collect(),
             tables: tables.filter(|(_, table)| names.contains(&table.name)).map(held).collect(),
             family: CascadeGraph::new(schemas),
             salt,
@@ -425,7 +436,8 @@ impl HeldChunks {
                 Phase::Summarized | Phase::Compared => {}
             }
             let actions = table.take_due(*id);
-            let is_last = |action: &ResyncAction| matches!(action, ResyncAction::Send(_, StepContent::Rows { is_last: true, .. }));
+            let is_last =
+                |action: &ResyncAction| matches!(action, ResyncAction::Send(_, StepContent::Rows { is_last: true, .. }));
             if actions.iter().any(is_last) {
                 self.unfinished.remove(id);
             }

@@ -98,5 +98,9 @@ fn target_condition(table: &TableSchema, filter: &str) -> Option<String> {
 
 /// Whether the job skips inserts or updates, whose absence a resynchronization would undo.
 pub(crate) fn skips_writes(table: &TableSchema) -> bool {
-    table.map.iter().flat_map(|map| &map.skip).any(|kind| *kind != RowKind::Delete)
+    table
+        .map
+        .iter()
+        .flat_map(|map| &map.skip)
+        .any(|kind| *kind != RowKind::Delete)
 }

@@ -66,8 +66,12 @@ impl Simulation {
             is_done: false,
             sent_rows: 0,
         };
-        source.into_iter().for_each(|row| upsert(&mut simulation.source, row, has_key));
-        target.into_iter().for_each(|row| upsert(&mut simulation.target, row, has_key));
+        source
+            .into_iter()
+            .for_each(|row| upsert(&mut simulation.source, row, has_key));
+        target
+            .into_iter()
+            .for_each(|row| upsert(&mut simulation.target, row, has_key));
         simulation
     }
 
@@ -99,7 +103,11 @@ impl Simulation {
                 self.source[at] = new;
                 let [before, after] = [old, new].map(|values| self.row(values));
                 if !is_partial || !self.has_key() {
-                    return self.stream(Change::Update { table: TABLE, before, after });
+                    return self.stream(Change::Update {
+                        table: TABLE,
+                        before,
+                        after,
+                    });
                 }
                 // As `CopyState` does for a row that moves from an unread range into one that has been read.
                 if old[0] >= self.unread && new[0] < self.unread {
@@ -132,7 +140,11 @@ impl Simulation {
         self.held.apply(std::slice::from_mut(&mut change)).unwrap();
         let has_key = self.has_key();
         let (before, after) = change.images();
-        let is_old = |row: &Values| before.map(values).is_some_and(|old| if has_key { old[0] == row[0] } else { old == *row });
+        let is_old = |row: &Values| {
+            before
+                .map(values)
+                .is_some_and(|old| if has_key { old[0] == row[0] } else { old == *row })
+        };
         let found = self.target.iter().position(is_old).map(|at| self.target.swap_remove(at));
         let after = match (after.map(values), &change) {
             (Some(new), Change::Partial { .. }) => found.map(|old| [new[0], new[1], old[2]]),
@@ -142,7 +154,11 @@ impl Simulation {
     }
 
     fn close_chunk(&mut self) {
-        let keys = self.unread..if self.has_key() { KEYS.min(self.unread + CHUNK_KEYS) } else { KEYS };
+        let keys = self.unread..if self.has_key() {
+            KEYS.min(self.unread + CHUNK_KEYS)
+        } else {
+            KEYS
+        };
         self.unread = keys.end;
         let rows = self.source.iter().filter(|row| keys.contains(&row[0]));
         let chunk = Chunk {
@@ -173,7 +189,10 @@ impl Simulation {
         let marked = match content {
             StepContent::Summary(sums) => {
                 let mut summary = SummaryMatch::new(&sums);
-                target.iter().filter(|row| is_in_range(row)).for_each(|row| summary.add(hash(row)));
+                target
+                    .iter()
+                    .filter(|row| is_in_range(row))
+                    .for_each(|row| summary.add(hash(row)));
                 Some(summary.answer())
             }
             StepContent::Listing { differing, rows } => {
@@ -189,7 +208,8 @@ impl Simulation {
             }
         };
         self.target = target;
-        self.answers.extend(marked.map(|marked| ResyncAnswer { chunk: chunk.id, marked }));
+        self.answers
+            .extend(marked.map(|marked| ResyncAnswer { chunk: chunk.id, marked }));
     }
 
     fn finish(&mut self) {
@@ -219,7 +239,11 @@ fn any_event() -> impl Strategy<Value = Event> {
     prop_oneof![
         any_row().prop_map(Event::Insert),
         (0..8_usize).prop_map(Event::Delete),
-        (0..8_usize, any_row(), any::<bool>()).prop_map(|(at, [key, value, _], is_partial)| Event::Update(at, [key, value], is_partial)),
+        (0..8_usize, any_row(), any::<bool>()).prop_map(|(at, [key, value, _], is_partial)| Event::Update(
+            at,
+            [key, value],
+            is_partial
+        )),
         Just(Event::CloseChunk),
         Just(Event::DeliverAnswer),
     ]

@@ -299,6 +299,22 @@ pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) 
     })
 }
 
+/// Returns the source tables that the job writes to `target`; empty if a pattern may select others, which only the source knows.
+pub(crate) fn source_names(exact: &[TableName], selection: &Selection, target: &TableName) -> Vec<TableName> {
+    let mut candidates = vec![target.clone()];
+    for rule in selection.rules.iter().filter(|rule| !rule.to.is_empty()) {
+        candidates.push(match (&rule.which.schema, &rule.which.table) {
+            (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => TableName::new(schema, table),
+            (NamePattern::Exact(schema), _) if rule.to.table.is_none() => TableName::new(schema, &target.table),
+            _ => return Vec::new(),
+        });
+    }
+    candidates.sort();
+    candidates.dedup();
+    candidates.retain(|name| choose_one(exact, selection, name).is_some_and(|chosen| chosen.to == *target));
+    candidates
+}
+
 /// Returns the tables in `found` that a rule matches, but that are skipped because they are named like the helper tables of an
 /// online schema change.
 pub fn skipped_helper_tables(exact: &[TableName], selection: &Selection, found: &[TableName]) -> Vec<TableName> {
@@ -392,6 +408,25 @@ mod tests {
             },
             ..TableRule::plain(pattern(which))
         }
+    }
+
+    #[test]
+    fn source_names_are_listed_only_if_all_are_known() {
+        let names = |rules: Vec<TableRule>| {
+            let selection = Selection {
+                rules,
+                ..Selection::default()
+            };
+            source_names(&[], &selection, &name("dr.t"))
+        };
+        assert_eq!(names(Vec::new()), [name("dr.t")]);
+        assert_eq!(names(vec![rule("shop", Some("dr"), None)]), [name("shop.t")]);
+        let shard = |which| rule(which, Some("dr"), Some("t"));
+        assert_eq!(
+            names(vec![shard("shop a"), shard("shop b")]),
+            [name("shop.a"), name("shop.b")]
+        );
+        assert_eq!(names(vec![shard("shop a"), shard("shop /b.*/")]), []);
     }
 
     fn chosen(rules: Vec<TableRule>, excludes: &[&str]) -> Result<Vec<String>, String> {

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::position::Position;
-use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -242,7 +242,8 @@ mod tests {
             since: TransactionSet::default(),
             rows_estimate: None,
         };
-        let change = ScopeChange { restart: None,
+        let change = ScopeChange {
+            restart: None,
             scope: scope(&["b", "c", "d"], &[]),
             leaving: vec![name("a")],
             copied: vec![by("d"), by("b")],

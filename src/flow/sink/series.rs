@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn copy_progress_sums_the_tables() {
-        let table = |state: &str, rows| TableProgress { resync: None,
+        let table = |state: &str, rows| TableProgress {
+            resync: None,
             schema: "shop".into(),
             table: state.into(),
             state: state.into(),

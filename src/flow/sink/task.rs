@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::scope::job_scope::LOST_PROGRESS;
 use crate::core::check::circular::PrecedingJobs;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -26,6 +25,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::delay_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
+use crate::core::scope::job_scope::{LOST_PROGRESS, RestartPermission};
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -220,7 +220,9 @@ async fn run_as_owner<S: Sink>(
             drop(sink.release().await);
             return Err(lost_progress(&applied).into());
         }
-        if let Err(error) = check_replay(&sink, last_commit.as_ref()) {
+        let stored = sink.progress().scope.as_deref();
+        let restarts = stored.is_some_and(|scope| scope.restart_permission(&args.spec.scope()) == RestartPermission::Now);
+        if let Err(error) = check_replay(&sink, last_commit.as_ref().filter(|_| !restarts)) {
             drop(sink.release().await);
             return Err(error);
         }
@@ -275,22 +277,16 @@ async fn run_as_owner<S: Sink>(
 }
 
 fn lost_progress(applied: &str) -> Fault {
-    let resume = match applied {
+    let last_known = match applied {
         "" => String::new(),
-        applied => format!(
-            ". If the job's copy was complete and the target still has the rows, you can instead submit the job with start = {{ \
-             gtid = \"{applied}\" }}, and then run `peer verify JOB`"
-        ),
+        applied => format!(" (its last known position is {applied})"),
     };
     Fault::new(
         ErrorCode::ProgressLost,
         "target",
-        "no saved position, although the job has committed transactions before",
+        format!("no saved position, although the job has committed transactions before{last_known}"),
         "the position that the job saved earlier (if the position was not deleted, the target is a different server)",
-        format!(
-            "point the job at the right target and run `peer restart JOB`. To copy again, run `peer purge JOB`, and submit the job with \
-             existing_table = \"truncate\" and start = \"snapshot\"{resume}"
-        ),
+        "if this is the wrong server, point the job at the right target and run `peer restart JOB`",
     )
 }
 
@@ -312,8 +308,7 @@ fn check_replay<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>) -> Resul
             keyless.name
         ),
         "a server that has replicated all of the job's commits, including those in the meta schema",
-        "point the job at the previous target and run `peer restart JOB`, or run `peer resync JOB` to make this server equal to \
-         the source",
+        "point the job at the previous target and run `peer restart JOB`",
     );
     Err(fault.into())
 }

@@ -168,10 +168,15 @@ async fn read_acks(
             SinkToSource::Compared { chunk, marked } => {
                 let queued: usize = requests.answers.borrow().iter().map(|answer| answer.marked.len() + 64).sum();
                 if queued > ANSWER_BYTES_MAX {
-                    return Err(FlowError::out_of_order("more answers than questions", "one answer for each step"));
+                    return Err(FlowError::out_of_order(
+                        "more answers than questions",
+                        "one answer for each step",
+                    ));
                 }
                 let marked = marked.into();
-                requests.answers.send_modify(|answers| answers.push(ResyncAnswer { chunk, marked }));
+                requests
+                    .answers
+                    .send_modify(|answers| answers.push(ResyncAnswer { chunk, marked }));
             }
             SinkToSource::Scope(scope) => {
                 requests.next_scope.send_replace(Some(Box::new(scope.into_inner())));

@@ -14,8 +14,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::core::stream::resync_step::{ResyncStep, StepContent};
-use crate::mysql::sink::resync::comparer::Comparer;
 use crate::core::apply::group::{Group, Grouper};
 use crate::core::ddl::policy::DdlAction;
 use crate::core::ddl::takeover::ApprovalReason;
@@ -28,6 +26,7 @@ use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::{ListEdit, ProgressEdit, Resumption};
+use crate::core::stream::resync_step::{ResyncStep, StepContent};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::stream::transaction_set::TransactionSet;
@@ -42,6 +41,7 @@ use crate::mysql::sink::ddl::context::DdlMode;
 use crate::mysql::sink::ddl::run::{DdlRequest, DdlRun};
 use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::maintenance::Maintenance;
+use crate::mysql::sink::resync::comparer::Comparer;
 use crate::mysql::sink::target::{Target, TargetEvent};
 use crate::mysql::sink::writer::commit_queue::Work;
 use crate::mysql::sink::writer::empty_transactions::EmptyTransactions;
@@ -74,7 +74,11 @@ impl<'a> Applier<'a> {
         target
             .queue_mut()
             .set_limits(&job.limits.apply(), job.limits.in_flight_bytes());
-        job.spec.sink.as_mysql().into_iter().for_each(|sink| target.tables().set_spec(sink));
+        job.spec
+            .sink
+            .as_mysql()
+            .into_iter()
+            .for_each(|sink| target.tables().set_spec(sink));
         target.committer().set_skips(job.skips.clone());
         target.conflict_state().set_resolve_request(job.resolve_request.clone());
         Self {
@@ -151,7 +155,8 @@ impl<'a> Applier<'a> {
     /// generated columns, or digests instead of rows.
     fn differs_from_start(&self) -> bool {
         let progress = self.target.progress();
-        progress.tables.iter().any(|table| !table.state.plain_columns.is_empty()) || progress.copy.iter().any(CopyRow::is_compared)
+        progress.tables.iter().any(|table| !table.state.plain_columns.is_empty())
+            || progress.copy.iter().any(CopyRow::is_compared)
     }
 
     fn needs_clearing(&self) -> bool {

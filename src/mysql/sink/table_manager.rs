@@ -2,12 +2,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::core::resync::ownership::OtherWriters;
-use crate::mysql::sink::resync::preparation;
 use crate::core::apply::group::Group;
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::stream::item::CopyPlan;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
@@ -17,6 +16,7 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
+use crate::mysql::sink::resync::preparation;
 use crate::mysql::sink::rows::apply_session::{GroupFailure, STRICT};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
@@ -112,7 +112,8 @@ impl<'a> TableManager<'a> {
             let at = plan.table.0 as usize;
             let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
             Ok(CopyRow {
-                lacks_indexes: prepared[at].lacks_indexes || prepared[at].is_new && !deferred_indexes(&table.on_target(), plan.rows_estimate).is_empty(),
+                lacks_indexes: prepared[at].lacks_indexes
+                    || prepared[at].is_new && !deferred_indexes(&table.on_target(), plan.rows_estimate).is_empty(),
                 old_rows: prepared[at].old_rows,
                 ..CopyRow::started(table.name.clone(), plan.rows_estimate)
             })

@@ -182,8 +182,7 @@ impl Target {
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
     /// failures, or if one of those transactions was skipped or paused the job.
     pub fn may_submit_chunk(&self, before: Option<&Group>) -> bool {
-        !self.queue.chunks_are_serial()
-            && !before.is_some_and(|before| self.committer.committed().has_records_for(&before.added))
+        !self.queue.chunks_are_serial() && !before.is_some_and(|before| self.committer.committed().has_records_for(&before.added))
     }
 
     /// Starts executing a non-empty group or a chunk concurrently with the work in flight. It commits after that work.

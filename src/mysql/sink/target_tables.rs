@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use crate::core::ddl::policy::DdlAction;
-use crate::core::stream::schema_change::DdlKind;
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupLimits, GroupTables, Grouper};
 use crate::core::apply::net_effect::{NetEffect, TableEffect};
+use crate::core::ddl::policy::DdlAction;
 use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::row::change::{Change, Row};
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::item::TxnPart;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;

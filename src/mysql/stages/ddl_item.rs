@@ -125,7 +125,7 @@ fn refused(error: Error, gtid: &str, statement: &Redactable) -> Error {
             gtid: gtid.to_owned(),
             found: redactable!("`{}`, which brings {object} into the job with {}", statement, found),
             expected,
-            fix,
+            fix: fix.into(),
         },
         other => other,
     }

@@ -23,7 +23,7 @@ use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::COPY_AGAIN;
+use crate::mysql::error_fix::RESYNC;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::mysql::source::chunks::key_oracle::KeyOracle;
@@ -400,7 +400,11 @@ impl Interleaver {
                 let table = self.copy.table(table).expect("its copy was restarted").schema().name.clone();
                 return Err(self.cascade_error(&RouteError::Cascade { table }).into());
             }
-            if !self.copy.table(table).is_some_and(|table| table.old_rows().receives_all_changes()) {
+            if !self
+                .copy
+                .table(table)
+                .is_some_and(|table| table.old_rows().receives_all_changes())
+            {
                 open_txn(&mut self.txn)?.pending.retain(|change| change.table() != table);
                 changes.retain(|change| change.table() != table);
             }
@@ -449,7 +453,8 @@ impl Interleaver {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
             expected: "binlog_row_image = FULL during the copy of a table whose key values change".into(),
-            fix: format!("set binlog_row_image = FULL on the source for all sessions until the copy has ended, and {COPY_AGAIN}"),
+            fix: format!("set binlog_row_image = FULL on the source for all sessions until the copy has ended, and {RESYNC}")
+                .into(),
         }
     }
 

@@ -17,7 +17,7 @@ use crate::core::table::recomputation::is_computable;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::COPY_AGAIN;
+use crate::mysql::error_fix::RESYNC;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::mysql::source::chunks::generated_values::fill;
 use crate::mysql::stages::source_start::schema_id;
@@ -206,16 +206,16 @@ fn projection_error(table: &Mapped, error: ProjectionError, gtid: &TransactionId
             found: format!("{}: {error}", table.name).into(),
             expected: "row images with all columns, because the table has a filter".into(),
             fix: format!(
-                "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, or remove `where` from the job; then {COPY_AGAIN}"
-            ),
+                "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, or remove `where` from the job; then {RESYNC}"
+            ).into(),
         },
         error @ ProjectionError::Cascades => Error::NotReplicable {
             gtid: gtid.to_string(),
             found: format!("{}: {error}", table.name).into(),
             expected: "a job that does not filter or transform this table or any table that references this table".into(),
             fix: format!(
-                "remove `where`, `columns`, `to`, `merge` and `filter.skip` from the tables with this foreign key, and {COPY_AGAIN}"
-            ),
+                "remove `where`, `columns`, `to`, `merge` and `filter.skip` from the tables with this foreign key, and {RESYNC}"
+            ).into(),
         },
     }
 }

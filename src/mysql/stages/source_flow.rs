@@ -14,23 +14,22 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::resync::held_chunks::HeldChunks;
-use crate::core::scope::job_scope::RestartPermission;
-use crate::core::stream::item::Item;
-use crate::core::table::schema::TableName;
-use crate::mysql::session::Session;
 use crate::core::check::circular;
 use crate::core::check::guard_context::GuardContext;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::job::status::{DefinitionProgress, DurablePosition, SentTotals, SourceStatus};
+use crate::core::resync::held_chunks::HeldChunks;
+use crate::core::scope::job_scope::RestartPermission;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
+use crate::core::stream::item::Item;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::table::schema::TableName;
 use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
@@ -43,6 +42,7 @@ use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::log_coverage;
 use crate::mysql::schema::cascades;
+use crate::mysql::session::Session;
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session::{self, check_server};
@@ -487,7 +487,10 @@ impl SourceStages<'_> {
 
 /// Whether the job could not continue from its position without an operator.
 fn is_permanent(error: &Error) -> bool {
-    matches!(error.code(), ErrorCode::HistoryChanged | ErrorCode::SourceFailover | ErrorCode::Unsuitable)
+    matches!(
+        error.code(),
+        ErrorCode::HistoryChanged | ErrorCode::SourceFailover | ErrorCode::Unsuitable
+    )
 }
 
 /// Runs the pump, and returns the reader's error together with the queue's sender. Keeping the queue open prevents the merge

@@ -10,8 +10,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::schema_change::Replacement;
-use crate::core::stream::scope_change::{NewPosition, ScopeChange};
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
 use crate::core::check::guard_context::GuardContext;
@@ -24,10 +22,13 @@ use crate::core::stream::item::{CopyPlan, Item, TxnPart};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::Resumption;
+use crate::core::stream::schema_change::Replacement;
+use crate::core::stream::scope_change::{NewPosition, ScopeChange};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::RESYNC;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight;
 use crate::mysql::schema::inspect;
@@ -522,9 +523,9 @@ async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Op
     };
     let reached = relay::coverage(log, session.server_uuid(), applied);
     check_purged(session, &reached).await.map_err(|error| match error {
-        Error::Unsuitable { found, fix, .. } => Error::Failover {
-            found: format!("{found}, and the relay log on this peer lacks those transactions").into(),
-            fix: format!("start the peer that previously ran the source task; if that peer's relay log was full, {fix}"),
+        Error::BinlogPurged { .. } => Error::Failover {
+            found: format!("{error}, and the relay log on this peer lacks those transactions").into(),
+            fix: format!("start the peer that previously ran the source task; if that peer's relay log was full, {RESYNC}"),
         },
         other => other,
     })
@@ -538,24 +539,10 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
     if purged.is_empty() {
         return Ok(());
     }
-    let skip = if purged.transactions().is_some_and(|count| count <= SKIPS_MAX as u64) {
-        "if these transactions changed no table of the job, run `peer skip JOB GTID --reason TEXT` for each of them, and \
-             then `peer restart JOB`. Otherwise "
-    } else {
-        ""
-    };
-    Err(Error::Unsuitable {
-        object: session.address().to_owned(),
-        found: format!(
-            "the binary log for {} has been purged, or was never written",
-            purged.describe()
-        )
-        .into(),
-        expected: "a binary log with every transaction that is not on the target".into(),
-        fix: format!(
-            "{skip}copy again: run `peer purge JOB`, and submit the job with existing_table = \"truncate\" under [sink]. Set the \
-             binary log retention to more than the job's longest pause"
-        ),
+    Err(Error::BinlogPurged {
+        address: session.address().to_owned(),
+        missing: purged.describe(),
+        is_skippable: purged.transactions().is_some_and(|count| count <= SKIPS_MAX as u64),
     })
 }
 

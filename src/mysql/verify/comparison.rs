@@ -31,9 +31,9 @@ use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
-use crate::mysql::verify::differences::{key_text};
+use crate::mysql::verify::differences::key_text;
 use crate::mysql::verify::digester_pool::{DigesterPool, PooledDigester};
-use crate::mysql::verify::row_digest::{too_many_differences};
+use crate::mysql::verify::row_digest::too_many_differences;
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
 const RANGE_ROWS: u64 = 10_000;

@@ -8,8 +8,6 @@ use std::ops::Range;
 
 use data_encoding::HEXLOWER;
 
-use crate::mysql::error::Error;
-use crate::mysql::verify::row_repair::RepairSql;
 use crate::core::disposition::Disposition;
 use crate::core::json::stored_text;
 use crate::core::row::change::{Key, Row};
@@ -21,8 +19,10 @@ use crate::core::verify::report::{ColumnDifference, ListedDifference, Repair};
 use crate::core::verify::request::{KEYS_MAX, RowsRequest, RowsResponse};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference};
 use crate::flow::error::FlowError;
+use crate::mysql::error::Error;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::verify::comparison::{ComparedSide, TableComparison};
+use crate::mysql::verify::row_repair::RepairSql;
 
 /// Maximum bytes of differing rows that are read from one side at once.
 const ROWS_BYTES_MAX: usize = 8 << 20;

@@ -91,7 +91,7 @@ export default {
   'then.copying': 'Changes made during the copy are also replicated. The target is complete when the last table is done.',
   'then.caught_up': 'At this pace it catches up at about {clock}.',
   'binlog.left': 'In {time}, the source may purge binary logs that this job still needs.',
-  'binlog.purged': 'The source has purged binary logs that this job needs, so the tables must be copied again.',
+  'binlog.purged': 'The source has purged binary logs that this job needs, so the job must be resynchronized.',
 
   'alerts.title': 'Alerts',
   'alerts.open': '{n} {n|alert is|alerts are} open',

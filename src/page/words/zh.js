@@ -90,7 +90,7 @@ export default {
   'then.copying': '复制期间的变更会同时送达；最后一张表完成后，目标端即完整。',
   'then.caught_up': '按此速度，预计 {clock} 追平。',
   'binlog.left': '源端可能在 {time}后清除所需的 binlog。',
-  'binlog.purged': '源端已清除所需的 binlog，需要重新全量复制。',
+  'binlog.purged': '源端已清除所需的 binlog，需要重新同步。',
 
   'alerts.title': '告警',
   'alerts.open': '{n} 条告警未解决',

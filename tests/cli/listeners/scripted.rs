@@ -183,6 +183,7 @@ fn orders() -> StatusView {
         code: ErrorCode::DatabaseUnreachable,
         text: "the target did not answer within 5 s, and this sentence is long enough to need a second line".into(),
         fix: "start it".into(),
+        remedy: None,
         faults: Vec::new(),
         summary: None,
         gtid: None,

@@ -7,10 +7,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::stream::progress::CopyRow;
-use crate::core::stream::resync_step::ResyncStep;
-use crate::mysql::sink::conflicts::row_conflict::StaleWrite;
-use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::core::apply::bisector::Bisector;
 use crate::core::apply::concurrent::KeyChange;
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck};
@@ -21,6 +17,8 @@ use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::row::change::Change;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::resync_step::ResyncStep;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;
 use crate::flow::sink::ApplyJob;
@@ -28,7 +26,9 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::mysql::sink::conflicts::local_writes::{LocalWrites, key_changes, lock_keys, lock_statements};
+use crate::mysql::sink::conflicts::row_conflict::StaleWrite;
 use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
+use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::rows::apply_session::GroupFailure;
 use crate::mysql::sink::rows::statement::CheckedStatement;
@@ -250,7 +250,10 @@ impl<'a> ConflictResolver<'a> {
     ) -> Result<StaleTable, Error> {
         let progress = self.committer.committed();
         if !progress.get().copy[progress.copy_at(id)?].is_compared() {
-            return Err(Error::bad_row(&progress.table(id)?.name, "the table is not being resynchronized"));
+            return Err(Error::bad_row(
+                &progress.table(id)?.name,
+                "the table is not being resynchronized",
+            ));
         }
         let stale = self.state.stale.get(self.committer, id).await?;
         change(stale)?;
@@ -263,7 +266,10 @@ impl<'a> ConflictResolver<'a> {
         if self.state.stale.get(self.committer, id).await?.ownership == now.ownership {
             return Ok(());
         }
-        Err(Error::lost(&now.table.name.to_string(), "the table's writers have changed".to_owned()))
+        Err(Error::lost(
+            &now.table.name.to_string(),
+            "the table's writers have changed".to_owned(),
+        ))
     }
 
     /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
@@ -501,7 +507,11 @@ impl<'a> ConflictResolver<'a> {
         if let Some(id) = self.committer.committed().resyncing(change.table()) {
             let is_compared = self.state.replayed_gtid.is_empty();
             let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);
-            match self.row_writer(change.table())?.apply_over_stale(change, &displacement).await? {
+            match self
+                .row_writer(change.table())?
+                .apply_over_stale(change, &displacement)
+                .await?
+            {
                 StaleWrite::Clean => return Ok(true),
                 StaleWrite::Corrected => return Ok(false),
                 StaleWrite::DisplacedSummarized => {

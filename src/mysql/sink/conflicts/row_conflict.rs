@@ -10,7 +10,6 @@ use mysql_async::Value;
 use mysql_async::prelude::Queryable;
 use tracing::warn;
 
-use crate::mysql::sink::conflicts::stale_tables::Displacement;
 use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
@@ -25,6 +24,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::local_writes::ResolvedChange;
 use crate::mysql::sink::conflicts::row_display::{display, unreadable};
+use crate::mysql::sink::conflicts::stale_tables::Displacement;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::generated_zone::COMPARISON;
 use crate::mysql::sink::rows::row_events::is_row_event;
@@ -82,7 +82,7 @@ impl RowConflict {
     /// Returns the conflict as the error that pauses the job. `others` counts the further conflicts in its transaction.
     pub(crate) fn error(&self, gtid: &str, others: u64) -> Error {
         let row = MismatchedRow {
-            table: self.table.to_string(),
+            table: self.table.clone(),
             kind: self.kind,
             is_unique_violation: self.is_unique_violation,
             operation: self.incoming.operation.clone(),
@@ -192,8 +192,14 @@ impl RowWriter<'_> {
         }
         let mut written = StaleWrite::Corrected;
         if let Some(duplicates) = self.duplicate_condition(after).await? {
-            let deletable = format!("{duplicates} AND NOT {old_key} AND NOT {new_key} AND {}", displacement.deletable);
-            if self.has_row(&format!("{deletable} AND NOT ({})", displacement.unsummarized)).await? {
+            let deletable = format!(
+                "{duplicates} AND NOT {old_key} AND NOT {new_key} AND {}",
+                displacement.deletable
+            );
+            if self
+                .has_row(&format!("{deletable} AND NOT ({})", displacement.unsummarized))
+                .await?
+            {
                 written = StaleWrite::DisplacedSummarized;
             }
             self.delete_where(&deletable).await?;
@@ -216,7 +222,10 @@ impl RowWriter<'_> {
     }
 
     async fn has_row(&mut self, condition: &str) -> Result<bool, Error> {
-        let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1 FOR UPDATE", self.sql.quoted_name());
+        let sql = format!(
+            "SELECT 1 FROM {} WHERE {condition} LIMIT 1 FOR UPDATE",
+            self.sql.quoted_name()
+        );
         self.apply.session().exists(sql).await
     }
 

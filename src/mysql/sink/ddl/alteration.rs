@@ -8,14 +8,13 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
-use crate::core::resync::definition::{defer_unique_keys, has_same_order};
-use crate::core::resync::ownership::{TableOwnership, skips_writes};
-use crate::core::stream::progress::CopyRow;
-use crate::mysql::sink::tables::ddl_session::LOSSLESS_MODE;
 use crate::core::ddl::online_change;
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
+use crate::core::job::remedy::Remedy;
 use crate::core::redactable::{Redactable, redactable};
+use crate::core::resync::definition::{defer_unique_keys, has_same_order};
+use crate::core::resync::ownership::{TableOwnership, skips_writes};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
@@ -24,12 +23,13 @@ use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
+use crate::core::stream::progress::CopyRow;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
-use crate::mysql::error::Error;
+use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
@@ -37,6 +37,7 @@ use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::ddl_session::LOSSLESS_MODE;
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
 /// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
@@ -113,8 +114,10 @@ pub(super) async fn plan(
         Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before).await?,
         _ => Vec::new(),
     };
-    let has_all_rows =
-        at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && !before.state.keeps_rows && others.is_empty();
+    let has_all_rows = at.outcome.is_complete(&before.name)
+        && before.map.as_deref().is_none_or(TableMap::has_all_rows)
+        && !before.state.keeps_rows
+        && others.is_empty();
     let mut doubt = doubt(at, step, before, &after, has_all_rows);
     if at.mode == DdlMode::Skip {
         let table = mapped::skipped(at, before, &after)?;
@@ -163,7 +166,11 @@ pub(super) async fn plan(
     let defers_indexes = (doubt.is_some() || is_stale) && planned.prepare_resync(&ownership);
     let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
     let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
-    let taken = planned.new_columns().next().filter(|_| is_anticipated).map(|column| column.name.clone());
+    let taken = planned
+        .new_columns()
+        .next()
+        .filter(|_| is_anticipated)
+        .map(|column| column.name.clone());
     let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken.as_ref()?)));
     let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
     let has_other_order = !has_same_order(&after.live_target_definition(), &planned.after);
@@ -238,7 +245,7 @@ fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
         gtid: at.ddl.gtid.to_string(),
         found: redactable!("`{}`, after which {}", at.ddl.excerpt(), found),
         expected: "a change that is known to give the same rows on both servers".into(),
-        fix: "save what only the target has, and run `peer restart JOB` to resynchronize the table".into(),
+        fix: Fix::with_remedy("save what only the target has", Remedy::Approve),
     }
 }
 
@@ -445,7 +452,9 @@ impl TargetChange {
 
     /// Whether the statement would remove partitions that hold other rows than on the source.
     fn removes_other_rows(&self) -> bool {
-        self.intent.removes_rows() && !self.before.has_partitions_of(&self.current) && !self.after.has_partitions_of(&self.current)
+        self.intent.removes_rows()
+            && !self.before.has_partitions_of(&self.current)
+            && !self.after.has_partitions_of(&self.current)
     }
 
     fn model(&self) -> TableChange<'_> {
@@ -511,9 +520,7 @@ impl TargetChange {
                 "column `{}` was added by hand, and may have other values than on the source",
                 column.name
             )),
-            None if self.removes_other_rows() => {
-                Some("the target's table has other partitions".into())
-            }
+            None if self.removes_other_rows() => Some("the target's table has other partitions".into()),
             // After a crash, the definition would not show whether the statement has run.
             None if renames && definition_hash(&self.before) == definition_hash(&self.after) => {
                 Some("columns exchange their names and positions".into())

@@ -1,10 +1,10 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
-use crate::core::resync::ownership::OtherWriters;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::compare::DefinitionDifference;
 use crate::core::schema::safety::unportable_columns;
@@ -208,7 +208,7 @@ impl DdlContext {
                 self.ddl.excerpt()
             ),
             expected: format!("{kind} that leaves the rows unchanged"),
-            fix: format!("remove {kind} from `on_ddl` and `filter.skip`, then run `peer restart`"),
+            fix: format!("remove {kind} from `on_ddl` and `filter.skip`, then run `peer restart`").into(),
         }
     }
 

@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::core::schema::index::IndexKind;
-use crate::mysql::schema::inspect;
 use crate::core::copy::deferred_index::{deferred_indexes, plain_indexes};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
+use crate::core::schema::index::IndexKind;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
@@ -202,7 +202,9 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
     let definition = create::translated(&table, session.flavor().server());
     let unique = definition.indexes.iter().filter(|index| index.kind == IndexKind::Unique);
-    let missing = plain_indexes(&definition).chain(unique).filter(|index| is_missing(&index.name));
+    let missing = plain_indexes(&definition)
+        .chain(unique)
+        .filter(|index| is_missing(&index.name));
     let mut clauses: Vec<String> = missing
         .map(|index| format!("ADD {}", index.sql(definition.server.family)))
         .collect();

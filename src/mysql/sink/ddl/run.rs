@@ -9,6 +9,7 @@ use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
+use crate::core::job::remedy::Remedy;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
@@ -16,7 +17,7 @@ use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress_edit::ListEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::mysql::error::Error;
+use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
@@ -378,9 +379,17 @@ fn with_context(ddl: &Ddl, error: Error) -> Error {
 fn no_equivalent(at: &DdlContext, missing: &[String]) -> Error {
     Error::NotReplicable {
         gtid: at.ddl.gtid.to_string(),
-        found: redactable!("`{}`, but {} has no equivalent of {}", at.ddl.excerpt(), Redactable::from(at.server.to_string()), Redactable::sensitive(missing.join(", or of "))),
+        found: redactable!(
+            "`{}`, but {} has no equivalent of {}",
+            at.ddl.excerpt(),
+            Redactable::from(at.server.to_string()),
+            Redactable::sensitive(missing.join(", or of "))
+        ),
         expected: "a definition that the target can express".into(),
-        fix: "to make the change without this feature, run `peer restart JOB`, and later `peer verify JOB`. Otherwise remove the table from the job".into(),
+        fix: Fix::with_remedy(
+            "remove the table from the job, or accept the change without this feature and run `peer verify JOB` afterwards",
+            Remedy::Approve,
+        ),
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::mysql::sink::resync::preparation::{self, ResyncPlan};
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
 use crate::core::schema::compare::differences;
@@ -24,6 +23,7 @@ use crate::mysql::sink::ddl::alteration::{self, Alteration};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::Marker;
 use crate::mysql::sink::ddl::{foreign_keys, mapped, staging};
+use crate::mysql::sink::resync::preparation::{self, ResyncPlan};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
 use tracing::{info, warn};

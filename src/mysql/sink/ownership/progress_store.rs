@@ -7,13 +7,13 @@ use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
+use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::transaction_set::{PositionError, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -101,26 +101,40 @@ pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
          rows_deleted, rows_left FROM {} ORDER BY ordinal",
         meta.job_rows("copy", job)
     );
-    type Columns = (String, String, String, u64, Option<u64>, String, String, String, u64, u64, u64);
+    type Columns = (
+        String,
+        String,
+        String,
+        u64,
+        Option<u64>,
+        String,
+        String,
+        String,
+        u64,
+        u64,
+        u64,
+    );
     let rows: Vec<Columns> = session.rows(sql).await?;
     rows.into_iter()
-        .map(|(schema, table, cursor, rows, rows_estimate, state, old_rows, since, written, deleted, left)| {
-            let cursor =
-                parse_key(&cursor).map_err(|found| session.unexpected(Redactable::sensitive(found), "a key in copy.last_key"))?;
-            Ok(CopyRow {
-                table: TableName { schema, table },
-                cursor,
-                rows,
-                rows_estimate,
-                resync: ResyncCounts { written, deleted, left },
-                is_done: is_copied(&state),
-                lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
-                since: TransactionSet::parse(&since)
-                    .map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.start_gtid_set"))?,
-                old_rows: parse_old_rows(&old_rows)
-                    .ok_or_else(|| session.unexpected(old_rows, "a known value in copy.existing_rows"))?,
-            })
-        })
+        .map(
+            |(schema, table, cursor, rows, rows_estimate, state, old_rows, since, written, deleted, left)| {
+                let cursor = parse_key(&cursor)
+                    .map_err(|found| session.unexpected(Redactable::sensitive(found), "a key in copy.last_key"))?;
+                Ok(CopyRow {
+                    table: TableName { schema, table },
+                    cursor,
+                    rows,
+                    rows_estimate,
+                    resync: ResyncCounts { written, deleted, left },
+                    is_done: is_copied(&state),
+                    lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
+                    since: TransactionSet::parse(&since)
+                        .map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.start_gtid_set"))?,
+                    old_rows: parse_old_rows(&old_rows)
+                        .ok_or_else(|| session.unexpected(old_rows, "a known value in copy.existing_rows"))?,
+                })
+            },
+        )
         .collect()
 }
 

@@ -219,7 +219,11 @@ impl Comparer {
         };
         let page = self
             .read(stale, &rest, target, page, |page, row| {
-                page.is_cut = !visit(&mut page.state, &row, hasher.hash(&row).expect("the row was built from this layout"));
+                page.is_cut = !visit(
+                    &mut page.state,
+                    &row,
+                    hasher.hash(&row).expect("the row was built from this layout"),
+                );
                 page.rows += 1;
                 page.last = Some(row);
                 !page.is_cut
@@ -304,7 +308,11 @@ impl Comparer {
             Some(reader) => reader,
             None => self.reader.insert(ChunkReader::open(&self.endpoint).await?),
         };
-        check_server(reader.address(), reader.server_uuid(), target.committer().owner().server_uuid())?;
+        check_server(
+            reader.address(),
+            reader.server_uuid(),
+            target.committer().owner().server_uuid(),
+        )?;
         let table = &stale.table;
         let sql = format!(
             "SELECT {} FROM {rest}",

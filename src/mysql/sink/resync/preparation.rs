@@ -83,7 +83,9 @@ pub(crate) async fn prepare(
                     lacks_indexes,
                 });
             }
-            Err(error) if may_replace && error.disposition() == Disposition::Fatal && !error.is_missing_privilege() => Some(error),
+            Err(error) if may_replace && error.disposition() == Disposition::Fatal && !error.is_missing_privilege() => {
+                Some(error)
+            }
             Err(error) => return Err(error),
         }
     };

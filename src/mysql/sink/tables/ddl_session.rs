@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::schema::session::sql_mode;
-use crate::core::resync::ownership::TableOwnership;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
 use crate::core::redactable::Redactable;
+use crate::core::resync::ownership::TableOwnership;
+use crate::core::schema::session::sql_mode;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::stable_hash::hex256;
@@ -46,7 +46,8 @@ const OWN_SETTINGS: [&str; 13] = [
 /// A non-strict `sql_mode`, because strict mode refuses duplicate ENUM labels and some defaults.
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 /// No value is changed silently, and zero dates are accepted.
-pub(crate) const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+pub(crate) const LOSSLESS_MODE: u64 =
+    sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
 
 /// Variables that make a server reject, extend or hide parts of a table definition. Each is paired with the value that disables
 /// this behaviour, because the source has already accepted the definition. Older servers lack some of these variables.

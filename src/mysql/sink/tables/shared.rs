@@ -5,10 +5,9 @@
 //! `peer_meta.table_definition`. Applications do not appear in that table, nor do jobs that use a different meta schema, so the
 //! job must declare them with `merge = true`.
 
-use crate::core::resync::ownership::OtherWriters;
-use crate::mysql::sink::owner::Owner;
 use crate::core::ids::JobId;
 use crate::core::redactable::redactable;
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::scope::fan_in::{RowSubset, may_collide};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -17,6 +16,7 @@ use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::meta::Meta;
 
 /// Another source table that is replicated into the same target table.
@@ -175,7 +175,8 @@ pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) ->
              otherwise run `peer resync JOB`",
             table.name,
             ddl.kind.as_str()
-        ),
+        )
+        .into(),
     }
 }
 
@@ -192,7 +193,8 @@ pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
         expected: "a table that uses neither `where` nor `merge`, because the statement drops, truncates, renames or replaces \
             the whole table"
             .into(),
-        fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. Otherwise run `peer resync JOB --wins source`".into(),
+        fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. Otherwise run `peer resync JOB --wins source`"
+            .into(),
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! The serial writer also applies the work that `commit_queue` could not commit. It hands rows that fail to the conflict resolver.
 
-
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::row::change::{Change, Row};

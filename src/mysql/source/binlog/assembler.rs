@@ -15,6 +15,7 @@ use mysql_common::binlog::events::Event;
 
 use crate::core::ddl::scope::TableImpact;
 use crate::core::ids::JobName;
+use crate::core::job::remedy::Remedy;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Change, memory_bytes};
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
@@ -23,8 +24,8 @@ use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::DdlStep;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::mysql::error::Error;
-use crate::mysql::error_fix::{COPY_AGAIN, GENERATE_OR_OMIT};
+use crate::mysql::error::{Error, Fix};
+use crate::mysql::error_fix::{GENERATE_OR_OMIT, RESYNC};
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
@@ -212,8 +213,7 @@ impl Assembler {
                 replayed"
                 .into(),
             expected: "increasing GTIDs".into(),
-            fix: "set gtid_strict_mode = ON and run FLUSH BINARY LOGS on the source, then purge the job and submit it again"
-                .into(),
+            fix: format!("set gtid_strict_mode = ON and run FLUSH BINARY LOGS on the source, then {RESYNC}").into(),
         })
     }
 
@@ -345,7 +345,7 @@ impl Assembler {
             Err(MapError::Mismatch { object, found, expected }) => Err(self.refused(
                 format!("{object}: {found}"),
                 expected,
-                &format!("the table was changed without a logged statement, so {COPY_AGAIN}"),
+                Fix::with_remedy("the table was changed without a logged statement", Remedy::Resync),
             )),
         }
     }
@@ -391,9 +391,7 @@ impl Assembler {
             Err(RowsError::Incomplete(reason))
                 if self.scope.flavor.omits_generated_in_updates() && !table.schema.plain_columns().is_empty() =>
             {
-                let fix = &format!(
-                    "run `peer purge JOB` and drop the job's tables on the target; then {GENERATE_OR_OMIT}, and submit the job again"
-                );
+                let fix = format!("drop the table on the target and {GENERATE_OR_OMIT}; then {RESYNC}");
                 return Err(self.refused(
                     format!("{name}: {reason}"),
                     "generated values, which this server does not log",
@@ -401,7 +399,7 @@ impl Assembler {
                 ));
             }
             Err(RowsError::Incomplete(reason)) => {
-                let fix = &format!("set binlog_row_image = FULL on the source for all sessions, then {COPY_AGAIN}");
+                let fix = format!("set binlog_row_image = FULL on the source for all sessions, then {RESYNC}");
                 return Err(self.refused(format!("{name}: {reason}"), "binlog_row_image = FULL", fix));
             }
             Err(error) => return Err(self.broken(format!("{name}: {error}"))),
@@ -490,7 +488,7 @@ impl Assembler {
                     query.excerpt()
                 ),
                 "a transaction that changes only transactional tables",
-                "convert the tables this transaction wrote to InnoDB, then copy the replicated tables again",
+                Fix::with_remedy("convert the tables that this transaction wrote to InnoDB", Remedy::Resync),
             )),
             Verb::Xa => self.xa_statement(query, end),
             Verb::Other if open.is_void => self.commit(end),
@@ -622,7 +620,7 @@ impl Assembler {
                     Redactable::sensitive(xid.to_string())
                 ),
                 "no XA transaction in the prepared state when the job starts",
-                &format!("the transaction's rows cannot be recovered, so {COPY_AGAIN}"),
+                Fix::with_remedy("the transaction's rows cannot be read from the binary log", Remedy::Resync),
             ));
         };
         let own = self.open.as_ref().filter(|_| !is_skipped);
@@ -667,12 +665,12 @@ impl Assembler {
             kind::ANONYMOUS_GTID => Err(self.refused(
                 "a transaction without GTID",
                 "gtid_mode = ON",
-                &format!("set gtid_mode = ON on the source, then {COPY_AGAIN}"),
+                format!("set gtid_mode = ON on the source, then {RESYNC}"),
             )),
             kind::INCIDENT => Err(self.refused(
                 "an incident event, which means that the source's binary log lacks events",
                 "a complete binlog",
-                COPY_AGAIN,
+                Fix::with_remedy("the source's error log says why the events were lost", Remedy::Resync),
             )),
             _ if flags & FLAG_IGNORABLE != 0 => Ok(None),
             unknown => Err(self.refused(
@@ -708,7 +706,7 @@ impl Assembler {
         }
     }
 
-    fn refused(&self, found: impl Into<Redactable>, expected: impl Into<String>, fix: &str) -> Error {
+    fn refused(&self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Fix>) -> Error {
         Error::NotReplicable {
             gtid: self.transaction(),
             found: found.into(),
@@ -719,14 +717,19 @@ impl Assembler {
 
     /// Returns the error for a statement that cannot be replicated. `rows_fix` is the advice for a change in statement format.
     fn not_replicable(&self, touch: TableImpact, rows_fix: &str, statement: &Statement<'_>) -> Error {
+        let unreadable = "the job cannot tell what the statement did to its tables";
         let (what, fix) = match touch {
             TableImpact::Rows => ("a change in statement format", rows_fix),
-            TableImpact::Definition => ("a definition change of a replicated table", COPY_AGAIN),
-            TableImpact::Unclear | TableImpact::No => ("a statement that is not understood", COPY_AGAIN),
+            TableImpact::Definition => ("a definition change of a replicated table", unreadable),
+            TableImpact::Unclear | TableImpact::No => ("a statement that is not understood", unreadable),
         };
         let (text, schema) = statement.excerpt();
         let found = redactable!("{what}, `{}` in schema `{schema}`", text);
-        self.refused(found, "row changes, or schema changes that peer can apply", fix)
+        self.refused(
+            found,
+            "row changes, or schema changes that peer can apply",
+            Fix::with_remedy(fix, Remedy::Resync),
+        )
     }
 }
 

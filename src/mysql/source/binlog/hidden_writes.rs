@@ -54,8 +54,8 @@ impl WriteRisk {
             Self::Changed(table) => format!("{table} or its triggers may have changed since the statement ran; "),
         };
         format!(
-            "{reason}if the statement changed no table of the job, skip it with `peer skip`; otherwise skip it and run `peer \
-             resync` for the changed tables. Then run `peer restart`. Set binlog_format = ROW for all sessions of the source"
+            "{reason}if the statement changed no table of the job, you can skip it with `peer skip` and run `peer restart`. \
+             Set binlog_format = ROW for all sessions of the source"
         )
     }
 }

@@ -189,7 +189,7 @@ fn unproven(address: &str, found: String) -> Error {
         format!("source {address}"),
         found,
         "",
-        "the target may hold rows that the source has lost, so save what you need first. Then point the job at a server with the \
-         original history and run `peer restart JOB`, or run `peer resync JOB` to make the target equal to this server",
+        "the target may hold rows that the source has lost, so save what you need first. If another server has the original \
+         history, point the job at it and run `peer restart JOB`",
     ))
 }

@@ -10,7 +10,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::COPY_AGAIN;
+use crate::mysql::error_fix::RESYNC;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
@@ -129,6 +129,6 @@ impl<'a> DumpPlayer<'a> {
 pub(crate) fn unreadable(reason: impl ToString) -> Error {
     Error::Failover {
         found: format!("the relay log cannot be read: {}", reason.to_string()).into(),
-        fix: format!("if no other peer has a relay log, {COPY_AGAIN}"),
+        fix: format!("if no other peer has a relay log, {RESYNC}"),
     }
 }

@@ -151,8 +151,8 @@ fn refusal(statement: &[u8], head: &TransactionHead, end: &BinlogPosition) -> Er
             .into(),
         fix: format!(
             "bring the target up to date through this statement, for example from a later backup or with mysqlbinlog, and start \
-             after it: start = {{ file = \"{}\", position = {} }}. Alternatively, copy the tables with start = \"snapshot\" and \
-             existing_table = \"drop\". If the job has been submitted, run `peer purge JOB` first",
+             after it: start = {{ file = \"{}\", position = {} }}. Alternatively, set start = \"snapshot\" and \
+             existing_table = \"sync\", or run `peer resync JOB` if the job has been submitted",
             end.file, end.offset
         ),
     }

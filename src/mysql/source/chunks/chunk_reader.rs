@@ -22,7 +22,7 @@ use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::activity::{self, Process};
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::error::Error;
-use crate::mysql::error_fix::{COPY_AGAIN, NOT_COMPUTABLE};
+use crate::mysql::error_fix::{NOT_COMPUTABLE, RESYNC};
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -598,7 +598,7 @@ fn explain_generated(table: &TableSchema, error: Error) -> Error {
         expected: "a column that can be read in every row".into(),
         fix: format!(
             "correct the row on the source, and run `peer restart`. Alternatively, omit the column from `columns` in the table's \
-             [[tables]] entry, and {COPY_AGAIN}"
+             [[tables]] entry, and {RESYNC}"
         ),
     }
 }
