@@ -129,6 +129,7 @@ async fn link(options: Options) -> Link {
         window_bytes: options.window,
         growth: budget.share(),
         feedback: SinkFeedback {
+            answers: tokio::sync::watch::Sender::default(),
             consumed: consumed_rx,
             minimal: watch::channel(Vec::new()).1,
             resumption: watch::channel(None).1,

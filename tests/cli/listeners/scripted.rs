@@ -161,6 +161,7 @@ fn orders() -> StatusView {
         copy_rows_per_s: Some(12_345.0),
         tables: vec![
             TableProgress {
+                resync: None,
                 schema: "shop".into(),
                 table: "orders".into(),
                 state: "copying".into(),
@@ -168,6 +169,7 @@ fn orders() -> StatusView {
                 rows_estimate: Some(200_000),
             },
             TableProgress {
+                resync: None,
                 schema: "shop".into(),
                 table: "items".into(),
                 state: "done".into(),
