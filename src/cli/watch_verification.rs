@@ -64,7 +64,7 @@ fn interrupted(client: &Client, verify: &Verify) -> CommandError {
     let job = &verify.job;
     let (found, fix) = if verify.repair == Repair::Apply && client.run(&verify.stop_command()).is_ok() {
         (
-            "interrupted by Ctrl-C; the repair is stopped".to_owned(),
+            "interrupted by Ctrl-C; the comparison is stopped, but a resynchronization that has begun continues".to_owned(),
             "run the same command to continue the repair".to_owned(),
         )
     } else {

@@ -79,6 +79,12 @@ pub(crate) fn select_written(table: &TableSchema, flavor: Flavor) -> String {
     })
 }
 
+/// Like `select_list`, but selects NULL for virtual columns outside the key.
+pub(crate) fn select_stored(table: &TableSchema, flavor: Flavor) -> String {
+    let is_key = |at: usize| table.key.as_ref().is_some_and(|key| key.columns.contains(&at));
+    select_only(table, flavor, |at| table.is_stored(at) || is_key(at))
+}
+
 fn select_only(table: &TableSchema, flavor: Flavor, is_wanted: impl Fn(usize) -> bool) -> String {
     let types = |document: &str| {
         if !flavor.has_json_type() {

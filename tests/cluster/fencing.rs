@@ -62,13 +62,13 @@ async fn meta_schema_version_mismatch_is_refused() {
     let fixture = TargetFixture::new("meta_version").await;
     fixture.acquire("a").await.close().await;
     fixture
-        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
+        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 3', RENAME COLUMN owner_id TO holder")
         .await;
     let acquired = Target::acquire(&fixture.sink, fixture.request("b")).await.map(drop);
     let inspected = Ownership::new(&fixture.sink).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
-            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
+            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 3")),
             "{refusal:?}"
         );
     }

@@ -110,7 +110,7 @@ fn cascades_during_a_resync_reach_all_children() {
     cluster.cli(&["stop", &cluster.job.name, "--fence"]);
     cluster.on_target(&["SET foreign_key_checks = 0", "DELETE FROM {}.t WHERE id IN (3, 4)"]);
     cluster.on_source(&["DELETE FROM {}.t WHERE id IN (3, 5)"]);
-    cluster.cli(&["resync", &cluster.job.name, "--table", "{}.t", "--yes"]);
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.t"), "--yes"]);
     cluster.job_command("resume");
     await_up_to_date(&cluster, &cluster.job.name);
     cluster.await_caught_up(&["t", "child"]);
@@ -130,6 +130,10 @@ fn target_seeded_from_an_old_backup_gets_the_definition_and_the_difference() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.t VALUES (1, 'a'), (2, 'a'), (9, 'z')",
     ]);
+    // The backup may also contain the meta schema of an earlier version.
+    let meta = include_str!("../golden/v1/peer_meta.sql").replace("`peer_meta`", &cluster.schema.meta);
+    cluster.on_target(&[&format!("CREATE SCHEMA IF NOT EXISTS {}", cluster.schema.meta)]);
+    cluster.on_target(&meta.lines().collect::<Vec<_>>());
     cluster.job.sink = "existing_table = \"sync\"\n".into();
     cluster.start_job();
     assert_eq!(counts(&cluster.status(), "t"), [2, 1, 0]);

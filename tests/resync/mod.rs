@@ -10,7 +10,7 @@ use crate::support::cluster::TestCluster;
 
 /// Runs `peer resync` for a job, and returns the status once it has ended.
 fn resync(cluster: &TestCluster, job: &str, options: &[&str]) -> Value {
-    cluster.cli(&[&["resync", job, "--yes"], options].concat());
+    cluster.try_cli(&[&["resync", job, "--yes"], options].concat()).unwrap();
     await_up_to_date(cluster, job)
 }
 

@@ -74,6 +74,32 @@ fn shard_deletes_only_rows_in_its_own_range() {
     let status = resync(&cluster, &cluster.job.name, &["--table", "{}.low"]);
     assert_eq!(counts(&status, "low"), [1, 1, 0]);
     cluster.await_rows(servers().target, "1a,11x,12x");
+    cluster.try_cli(&["verify", &cluster.job.name, "--table", "{}.low"]).unwrap();
+
+    // The rows of a shard that has left the job are still not those of the other shard.
+    let only_low = cluster.job.extra.rfind("[[tables]]").unwrap();
+    cluster.job.extra.truncate(only_low);
+    cluster.cli(&["submit", &cluster.file(), "--update"]);
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.await_rows(servers().target, "1a,11x,12x");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn exchanged_unique_values_are_repaired_without_losing_target_only_columns() {
+    let builder = TestCluster::builder("resyncwider").tables(&["t"]);
+    let cluster = builder.columns("id INT PRIMARY KEY, v CHAR(1) UNIQUE").one_peer().start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    cluster.await_caught_up(&["t"]);
+    cluster.on_target(&[
+        "ALTER TABLE {}.t ADD note INT",
+        "DELETE FROM {}.t",
+        "INSERT INTO {}.t VALUES (1, 'b', 10), (2, 'a', 20)",
+    ]);
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.await_rows(servers().target, "1a,2b");
+    assert_eq!(cluster.target_number("SELECT SUM(id * note) FROM {}.t"), 50);
+    assert_eq!(unique_keys(&cluster), 2);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `peer verify --repair apply`: resynchronizes the tables that differ, and compares them again (docs/algorithms/resync.md).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,6 +15,8 @@ use crate::core::verify::report::{TableResult, VerifyReport};
 use crate::flow::error::FlowError;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::verify::comparison::{self, VerifyArgs};
+
+const TABLE_GONE: FlowError = FlowError::Ended("the target was being repaired, because a table has left the job");
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -35,11 +38,15 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut 
     let (tables, _) = target.tables(job).await?;
     let current = |name: &TableName| tables.iter().find(|table| table.name == *name).cloned().map(Into::into);
     args.tables = names.iter().map(current).collect::<Option<_>>().ok_or(TABLE_GONE)?;
-    args.is_copied_again = std::sync::Arc::new(|_| Box::pin(async { Ok(false) }));
+    args.is_copied_again = Arc::new(|_| Box::pin(async { Ok(false) }));
+    let blank = |at: &usize| TableResult {
+        extra_rows: first.tables[*at].extra_rows,
+        ..TableResult::default()
+    };
     args.report = watch::Sender::new(VerifyReport {
-        tables: vec![TableResult::default(); wrong.len()],
+        tables: wrong.iter().map(blank).collect(),
         named_chars: 0,
-        ..first
+        ..first.clone()
     });
     let second = args.report.subscribe();
     comparison::run(args).await?;
@@ -57,8 +64,6 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut 
     });
     Ok(())
 }
-
-const TABLE_GONE: FlowError = FlowError::Ended("the target was being repaired, because a table has left the job");
 
 /// Requests a resynchronization of these tables, and waits until it has ended.
 async fn resync(peer: &PeerHandle, job: &JobId, tables: Vec<TableName>) -> Result<(), FlowError> {

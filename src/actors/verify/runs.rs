@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use itertools::Itertools;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -17,6 +18,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
 use crate::actors::verify::repair;
 use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::check::overlap::Certainty;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -28,8 +30,10 @@ use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::job::status::SinkStatus;
 use crate::core::member::require_link;
 use crate::core::placement::summary::JobRankings;
+use crate::core::resync::ownership::{OtherWriters, OwnedRows, skips_writes};
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
 use crate::core::verify::request::{RowsRequest, RowsResponse};
 use crate::flow::error::FlowError;
@@ -464,16 +468,13 @@ pub(super) async fn begin(
             "correct --table, or omit it to compare all tables",
         ));
     }
+    let shard = |table: &TableSchema| (table.target_name().clone(), (table.name.clone(), table.is_merged()));
+    let shards = tables.iter().map(shard).into_group_map();
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
     let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
-    let shared: BTreeSet<_> = writers
-        .iter()
-        .filter(|writer| writer.is_merged)
-        .map(|writer| writer.target.to_lowercase())
-        .collect();
     let resumed = before.filter(|before| !before.is_done && before.order == order);
     let results = tables.iter().map(|table| {
         let name = table.name.to_string();
@@ -484,10 +485,23 @@ pub(super) async fn begin(
         let is_copied = copy
             .iter()
             .all(|row| row.table != table.name || row.is_done && !row.lacks_indexes);
-        let is_shared = shared.contains(&table.target_name().to_string().to_lowercase());
+        let target = table.target_name();
+        let siblings = shards[target].iter().filter(|(other, _)| *other != table.name);
+        let foreign = writers.iter().filter(|writer| {
+            (writer.is_merged || writer.certainty == Certainty::Writes) && writer.target.eq_ignore_ascii_case(&target.to_string())
+        });
+        let others: Vec<bool> = (siblings.map(|(_, is_merged)| *is_merged))
+            .chain(foreign.map(|writer| writer.is_merged))
+            .collect();
+        let extra_rows = match OwnedRows::new(table, OtherWriters::new(table, &others, spec.has_loop_guard())) {
+            OwnedRows::All => ExtraRows::All,
+            OwnedRows::Matching(_) => ExtraRows::InFilter,
+            OwnedRows::None => ExtraRows::None,
+        };
         TableResult {
             target: table.on_target().name.to_string(),
-            left_out: exclusion_reason(table, is_copied, is_shared).map(str::to_owned),
+            left_out: exclusion_reason(table, is_copied, extra_rows).map(str::to_owned),
+            extra_rows,
             source: name,
             failure: None,
             ..known.cloned().unwrap_or_default()
@@ -505,16 +519,14 @@ pub(super) async fn begin(
     Ok((tables, report))
 }
 
-/// Returns why a table is excluded from the comparison, or `None` if its rows must match. `is_shared` is true if another job also
-/// writes to the table.
-fn exclusion_reason(table: &TableSchema, is_copied: bool, is_shared: bool) -> Option<&'static str> {
-    let map = table.map.as_ref();
+/// Returns why a table is excluded from the comparison, or `None` if its rows must match.
+fn exclusion_reason(table: &TableSchema, is_copied: bool, extra_rows: ExtraRows) -> Option<&'static str> {
     if !is_copied {
         Some("the table is still being copied")
-    } else if is_shared || map.is_some_and(|map| map.merge) {
-        Some("other tables are merged into the same target table (merge)")
-    } else if map.is_some_and(|map| !map.skip.is_empty()) {
-        Some("the job skips some kinds of changes (filter.skip)")
+    } else if skips_writes(table) {
+        Some("the job skips inserts or updates (filter.skip)")
+    } else if extra_rows == ExtraRows::None && table.key.is_none() {
+        Some("the table has no key, and has rows that the job does not own")
     } else {
         None
     }

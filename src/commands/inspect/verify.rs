@@ -21,11 +21,11 @@ use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
-use crate::core::health::summary::{JobPhase, JobSummary};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::address;
+use crate::core::job::spec::JobSpec;
 use crate::core::table::schema::TableName;
+use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{
     ColumnDifference, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport, VerifyRequest,
 };
@@ -58,7 +58,7 @@ pub struct Verify {
     #[arg(long, value_name = "ROWS", default_value_t = 0)]
     #[serde(rename = "rows_per_s")]
     pub rate: u64,
-    /// Print the statements that would repair the differing rows (dry), or run them (apply)
+    /// Print the statements that would repair the differing rows (dry), or resynchronize their tables (apply)
     #[arg(long, value_name = "dry|apply", value_parser = repair, default_value = "no", hide_default_value = true)]
     pub repair: Repair,
     /// Maximum differing rows to list per table, up to 10000; all are counted [default: 20]
@@ -134,7 +134,7 @@ impl PeerCommand for Verify {
             .as_ref()
             .is_some_and(|order| order.repair == Repair::Apply && !order.stop)
         {
-            require_reverse_job(peer, &record)?;
+            require_reverse_job(&record)?;
         }
         let asked = peer.verifications().ask(peer, &record, order).await;
         Ok(VerifyView {
@@ -144,38 +144,23 @@ impl PeerCommand for Verify {
     }
 }
 
-/// Refuses to repair a target whose own changes have not yet been replicated to the source. The repair would treat those changes
-/// as differences, and undo them on the target only.
-fn require_reverse_job(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
-    /// Maximum lag of the reverse job at which a repair is allowed. Within this lag, a change made on the target reaches the
-    /// source before the comparison has finished rechecking the row, so it is not mistaken for a difference.
-    const LAG_MS_MAX: u64 = 1_000;
-    let table = peer.jobs().view();
-    let view = peer.view();
-    let Some(spec) = view.summary(record).spec.filter(|spec| spec.has_loop_guard()) else {
+/// Refuses to repair a target whose own changes the job cannot tell from differences. The repair would undo those that have not
+/// reached the source yet, and only on the target.
+fn require_reverse_job(record: &JobRecord) -> Result<(), CommandError> {
+    let is_unpaired =
+        |spec: JobSpec| spec.has_loop_guard() && spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_none());
+    if !record.job_spec().is_some_and(is_unpaired) {
         return Ok(());
-    };
-    let target = address(spec.sink.endpoint());
-    let is_late = |other: &JobSummary<'_>| {
-        let reads_target = other
-            .spec
-            .as_ref()
-            .is_some_and(|other| other.has_loop_guard() && address(&other.source.endpoint) == target);
-        let lag_ms = other.lag_ms(peer.wall_ms());
-        reads_target && (other.phase != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
-    };
-    let Some(late) = table.records().map(|other| view.summary(other)).find(is_late) else {
-        return Ok(());
-    };
+    }
     Err(CommandError::invalid(Fault::new(
         ErrorCode::UnsafeRepair,
         format!("repair of job {}", record.name),
+        "the target's own site also writes to the tables, and the job has no `reverse_job`",
+        "a job that knows which of the target's changes have not reached the source yet",
         format!(
-            "job {}, which replicates changes from this job's target, is not up to date",
-            late.record.name
+            "stop the writes at the other sites, let them arrive, and run `peer resync {} --wins source`",
+            record.name
         ),
-        "all changes made on the target to have been replicated already",
-        "stop the writes on the target, let that job catch up, and repair again",
     )))
 }
 
@@ -325,6 +310,7 @@ fn verdict(result: &TableResult, order: &VerifyRequest) -> String {
         (0, true) if order.definitions_only => "same definition; rows not compared".to_owned(),
         (0, true) if order.one_of > 1 => format!("equal in the sample{unsettled}"),
         (0, true) if result.unsettled > 0 => format!("equal except that{}", &unsettled[1..]),
+        (0, true) if result.extra_rows == ExtraRows::None => "has all of the source's rows; others not compared".to_owned(),
         (0, true) => "equal".to_owned(),
         (differences, _) if result.repaired > 0 => {
             format!(
@@ -399,7 +385,7 @@ fn limit(text: &str) -> Result<usize, CommandError> {
             "--limit",
             &format!("`{text}`"),
             &format!("a number of rows up to {NAMED_MAX}"),
-            "if more rows differ, do not list them; use `--repair apply` or copy the table again",
+            "if more rows differ, do not list them; use `--repair apply`",
         )),
     }
 }

@@ -4,7 +4,7 @@
 //! which requests it has completed (`core::scope::job_scope`).
 
 use clap::Args;
-use serde::de::IntoDeserializer;
+use serde::de::{Error, IntoDeserializer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actors::handle::PeerHandle;
@@ -48,7 +48,8 @@ pub struct Resync {
     pub job: JobName,
     /// A table, by its name on the source; may be repeated [default: all tables]
     #[arg(long = "table", value_name = "SCHEMA.TABLE", value_parser = table_name)]
-    #[serde(default, serialize_with = "write_tables", deserialize_with = "read_tables")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Vec<TableName>,
     /// In two-way replication, confirms that this job's source wins
     #[arg(long, value_name = "source", value_parser = winning_side)]
@@ -98,6 +99,9 @@ fn write_tables<S: Serializer>(tables: &[TableName], serializer: S) -> Result<S:
 
 fn read_tables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TableName>, D::Error> {
     let names = Vec::<String>::deserialize(deserializer)?;
+    if names.is_empty() {
+        return Err(D::Error::custom("no table; omit the list to resynchronize all tables"));
+    }
     names
         .into_iter()
         .map(|name| parse_field(name.into_deserializer(), table_name))
@@ -148,7 +152,7 @@ impl PeerCommand for Resync {
 fn winner_required(spec: &JobSpec) -> Option<Fault> {
     let has_reverse_job = spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some());
     let in_transit = if has_reverse_job {
-        "Changes that are on their way from the target's site are kept, except in tables without a key"
+        "Changes that are on their way from the target's site are kept"
     } else {
         "First stop the writes at the other sites and let them arrive, because the job has no `reverse_job`"
     };

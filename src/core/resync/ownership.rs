@@ -12,10 +12,26 @@ pub(crate) enum OtherWriters {
     None,
     /// Applications at the target's site, whose changes another job replicates back.
     TargetSite,
-    /// Other source tables, whose filters select other keys.
+    /// Other source tables, whose filters select other keys. Their rows stay when they leave their job.
     DisjointShards,
     /// Writers whose rows cannot be told from the job's (`merge = true`).
     Unknown,
+}
+
+impl OtherWriters {
+    /// `others` has one element for each other source table that is replicated into the target table of `table`. It says whether that
+    /// table has `merge = true`.
+    pub(crate) fn new(table: &TableSchema, others: &[bool], has_loop_guard: bool) -> Self {
+        if table.is_merged() || others.contains(&true) {
+            Self::Unknown
+        } else if !others.is_empty() || table.state.was_shared {
+            Self::DisjointShards
+        } else if has_loop_guard {
+            Self::TargetSite
+        } else {
+            Self::None
+        }
+    }
 }
 
 /// The rows that a job may delete because the source does not have them. It may always overwrite a row whose key the source has.
@@ -25,6 +41,21 @@ pub(crate) enum OwnedRows {
     /// The rows for which this SQL condition on the target's columns holds.
     Matching(String),
     None,
+}
+
+impl OwnedRows {
+    /// `table` is the source table with its mapping.
+    pub(crate) fn new(table: &TableSchema, writers: OtherWriters) -> Self {
+        let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
+        match (writers, filter) {
+            _ if table.keeps_deleted_rows() => Self::None,
+            (OtherWriters::None, _) | (OtherWriters::TargetSite, None) => Self::All,
+            (OtherWriters::TargetSite | OtherWriters::DisjointShards, Some(filter)) => {
+                target_condition(table, filter).map_or(Self::None, Self::Matching)
+            }
+            (OtherWriters::DisjointShards, None) | (OtherWriters::Unknown, _) => Self::None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,19 +72,10 @@ impl TableOwnership {
     /// `table` is the source table with its mapping, and `current` is the target table's real definition. `given` holds the
     /// definitions that the job has given the target table, or is about to give it.
     pub(crate) fn new(table: &TableSchema, writers: OtherWriters, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
-        let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
-        let rows = match (writers, filter) {
-            _ if table.keeps_deleted_rows() => OwnedRows::None,
-            (OtherWriters::None, _) | (OtherWriters::TargetSite, None) => OwnedRows::All,
-            (OtherWriters::TargetSite | OtherWriters::DisjointShards, Some(filter)) => {
-                target_condition(table, filter).map_or(OwnedRows::None, OwnedRows::Matching)
-            }
-            (OtherWriters::DisjointShards, None) | (OtherWriters::Unknown, _) => OwnedRows::None,
-        };
         let columns = current.columns.iter().map(|column| &column.name);
         let indexes = current.indexes.iter().map(|index| &index.name);
         Self {
-            rows,
+            rows: OwnedRows::new(table, writers),
             writers,
             foreign_columns: columns
                 .filter(|name| given.iter().all(|given| given.column(name).is_none()))

@@ -20,18 +20,21 @@ pub(crate) struct RowHasher {
     key: Option<Vec<usize>>,
     /// The columns that the job writes. The target computes the others.
     written: Vec<usize>,
+    /// `written`, and the stored generated columns if the table has a key. Without one, the log does not reliably have their values.
+    compared: Vec<usize>,
 }
 
 impl RowHasher {
     /// `table` is the result of `TableSchema::on_target`.
     pub(crate) fn new(table: &TableSchema, salt: u64) -> Self {
+        let columns = |is_wanted: &dyn Fn(usize) -> bool| (0..table.columns.len()).filter(|at| is_wanted(*at)).collect();
+        let is_written = |at: usize| !table.columns[at].is_generated;
         Self {
             layout: RowLayout::new(table),
             salt,
             key: table.key.as_ref().map(|key| key.columns.clone()),
-            written: (0..table.columns.len())
-                .filter(|at| !table.columns[*at].is_generated)
-                .collect(),
+            written: columns(&is_written),
+            compared: columns(&|at| is_written(at) || table.key.is_some() && table.is_stored(at)),
         }
     }
 
@@ -47,7 +50,7 @@ impl RowHasher {
     /// The row does not match the table's layout.
     pub(crate) fn hash(&self, row: &Row) -> Result<RowHash, RowError> {
         let values = self.layout.values(row)?;
-        let digest = self.hash_columns(&values, &self.written);
+        let digest = self.hash_columns(&values, &self.compared);
         Ok(RowHash {
             identity: self.key.as_ref().map_or(digest, |key| self.hash_columns(&values, key)),
             digest,
@@ -57,6 +60,12 @@ impl RowHasher {
     /// Like `hash`, but reads only the key if the table has one, so that the image may be partial.
     pub(crate) fn identity(&self, row: &Row) -> Result<u64, RowError> {
         Ok(self.hash_columns(&self.layout.values(row)?, self.key.as_ref().unwrap_or(&self.written)))
+    }
+
+    /// Whether two rows are equal apart from the values that the target computes.
+    pub(crate) fn has_same_input(&self, one: &Row, other: &Row) -> Result<bool, RowError> {
+        let hash = |row| Ok::<_, RowError>(self.hash_columns(&self.layout.values(row)?, &self.written));
+        Ok(hash(one)? == hash(other)?)
     }
 
     fn hash_columns(&self, values: &[Option<&[u8]>], columns: &[usize]) -> u64 {

@@ -82,6 +82,11 @@ impl TableSchema {
         self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
     }
 
+    /// Whether the job declares that others also write to the target table (`merge = true`).
+    pub fn is_merged(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.merge)
+    }
+
     /// Whether the target may have rows that the source has removed, and was told to keep them.
     pub fn keeps_deleted_rows(&self) -> bool {
         self.is_archive() || self.state.keeps_rows
@@ -138,6 +143,12 @@ impl TableSchema {
                 .iter()
                 .any(|column| column.is_generated && is_same_name(&column.name, name))
         });
+    }
+
+    /// Whether the column at this ordinal is anything but a virtual column.
+    pub fn is_stored(&self, at: usize) -> bool {
+        let column = &self.columns[at];
+        !column.is_generated || self.definition.column(&column.name).is_some_and(ColumnDefinition::is_stored)
     }
 
     /// Whether this source column is an ordinary column on the target, even if it is generated on the source.

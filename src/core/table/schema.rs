@@ -93,6 +93,9 @@ pub struct TableState {
     /// `existing_table = "merge"`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_rows: bool,
+    /// Whether another source table has been replicated into the same target table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_shared: bool,
     /// The indexes that only the target has, and that its staging table must therefore get too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign_indexes: Vec<String>,

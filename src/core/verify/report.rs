@@ -102,11 +102,24 @@ pub struct TableResult {
     pub is_done: bool,
     /// Why the table was skipped: the reason why its rows are allowed to differ. `None` if they must be equal.
     pub left_out: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub extra_rows: ExtraRows,
     /// Why the table's comparison ended early, if it did.
     pub failure: Option<Redactable>,
     /// Where the comparison resumes after an interruption. `None` for the first row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<Key>,
+}
+
+/// Which of the rows that only the target has count as differences. This follows from what the job owns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExtraRows {
+    #[default]
+    All,
+    /// Those that match the table's `where`.
+    InFilter,
+    None,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

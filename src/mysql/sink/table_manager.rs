@@ -166,7 +166,7 @@ impl<'a> TableManager<'a> {
         shared::check(source, &others)?;
         // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
         let known = &progress.get().tables;
-        let has_other_rows = shared::is_merged(source) || others.iter().any(|other| other.may_have_rows(known));
+        let has_other_rows = source.is_merged() || others.iter().any(|other| other.may_have_rows(known));
         let content = if is_copied && !has_other_rows {
             Content::Empty
         } else {
@@ -177,6 +177,7 @@ impl<'a> TableManager<'a> {
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
             _ => ExistingTable::Empty,
         };
+        source.state.was_shared = !others.is_empty();
         let writers = shared::classify(source, &others, owner.has_loop_guard());
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
@@ -204,7 +205,7 @@ impl<'a> TableManager<'a> {
         if prepared.old_rows != ExistingRowsAction::Compared {
             return Ok(prepared);
         }
-        source.state.keeps_rows = self.tables.keeps_rows();
+        source.state.keeps_rows = self.tables.keeps_rows(true, true);
         self.prepare_resync(None, source, writers).await
     }
 

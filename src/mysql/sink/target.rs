@@ -30,6 +30,7 @@ use crate::mysql::sink::applier::Applier;
 use crate::mysql::sink::committed_progress::CommittedProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState};
+use crate::mysql::sink::ddl::pending_indexes::relax_unique_keys;
 use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
 use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::owner::Owner;
@@ -305,7 +306,14 @@ impl Sink for Target {
     ) -> Result<StreamEnd, FlowError> {
         let were_needed = self.tables.needs_full_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
+        let blocked = self.conflicts.stale().take_blocked();
         self.conflicts.forget_tables();
+        if let Some((id, keys)) = blocked {
+            self.large().abort().await?;
+            report.meter().set_large_transaction(None);
+            relax_unique_keys(id, &keys, &mut self.committer).await?;
+            return Ok(StreamEnd::SchemaChanged);
+        }
         let error = ended.as_ref().err().and_then(FlowError::database_error);
         if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
             doubtful_checks::disable(self.committer.owner(), &check).await?;

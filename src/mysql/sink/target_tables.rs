@@ -133,8 +133,7 @@ pub struct TargetTables {
     protected: ProtectedSchemas,
     drops_triggers: bool,
     existing_table: ExistingTable,
-    /// Whether the job's settings keep rows that the source lacks (`TableState::keeps_rows`).
-    keeps_rows: bool,
+    skips_truncate: bool,
     /// Whether the source task has been told which tables need only minimal images.
     is_minimal_known: bool,
     /// Some images in transit may be minimal.
@@ -158,14 +157,16 @@ impl TargetTables {
         self.existing_table
     }
 
-    pub(crate) fn keeps_rows(&self) -> bool {
-        self.keeps_rows
+    /// Returns `TableState::keeps_rows` for a table that an operator has asked to resynchronize. `has_kept` says whether the table may
+    /// have such rows, and `has_gap` whether the job has not read all of the log since its rows were written.
+    pub(crate) fn keeps_rows(&self, has_kept: bool, has_gap: bool) -> bool {
+        self.skips_truncate && (has_kept || has_gap) || self.existing_table == ExistingTable::Merge && has_kept
     }
 
     /// Adopts the settings of a stream.
     pub(crate) fn set_spec(&mut self, spec: &MysqlSink) {
         self.existing_table = spec.existing_table;
-        self.keeps_rows = spec.existing_table == ExistingTable::Merge || spec.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip;
+        self.skips_truncate = spec.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip;
     }
 
     pub(crate) fn protected(&self) -> &ProtectedSchemas {

@@ -25,6 +25,7 @@ use crate::core::stable_hash::hash64;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::outline;
+use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{ListedDifference, TableResult, VerifyReport};
 use crate::core::verify::request::{KEYS_MAX, ROWS_MAX, RowDigest, RowsRequest, RowsResponse};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
@@ -179,6 +180,7 @@ pub(super) struct TableComparison<'a> {
     pub(super) at: usize,
     pub(super) table: Arc<TableSchema>,
     pub(super) target: PooledDigester,
+    extra_rows: ExtraRows,
     started: Instant,
     rows: u64,
     /// How long the target last took to reach the source's position.
@@ -201,8 +203,10 @@ struct DifferingParts {
 impl<'a> TableComparison<'a> {
     async fn open(args: &'a VerifyArgs, at: usize) -> Result<Self, FlowError> {
         let table = args.tables[at].clone();
+        let extra_rows = args.report.borrow().tables[at].extra_rows;
         let mut comparison = Self {
-            target: args.digesters.acquire(&args.target, &table.on_target()).await?,
+            target: args.digesters.acquire(&args.target, &owned_part(&table, extra_rows)).await?,
+            extra_rows,
             args,
             at,
             table,
@@ -228,9 +232,9 @@ impl<'a> TableComparison<'a> {
         let one_of = order.one_of.max(1);
         // Derive the offset from the start time, so that each run samples different ranges.
         let first = hash64(&[self.args.report.borrow().started_at.as_bytes()]) % one_of;
-        if !self.has_same_order {
+        if !self.has_same_order || self.extra_rows == ExtraRows::None {
             // The cursor is a position in the source's order, so the target's keys are done if there is one.
-            if cursor.is_none() {
+            if cursor.is_none() && self.extra_rows != ExtraRows::None {
                 self.compare_keys_of(ComparedSide::Target, None, first).await?;
             }
             return self.compare_keys_of(ComparedSide::Source, cursor, first).await;
@@ -366,8 +370,7 @@ impl<'a> TableComparison<'a> {
             let source = source.outline.unwrap_or_default();
             if source.omits_zero_fractions() != target.omits_zero_fractions() && !self.table.state.ignores_zero_fractions {
                 Arc::make_mut(&mut self.table).state.ignores_zero_fractions = true;
-                let mut on_target = self.table.on_target().into_owned();
-                on_target.state.ignores_zero_fractions = true;
+                let on_target = owned_part(&self.table, self.extra_rows);
                 self.target = self.args.digesters.acquire(&self.args.target, &on_target).await?;
             }
             let found = outline::compare(&self.table, &source, &target);
@@ -523,6 +526,7 @@ impl<'a> TableComparison<'a> {
 
     async fn compare_rows(&mut self, ranges: Vec<RowsRequest>) -> Result<(), FlowError> {
         let mut differences = self.confirm_differences(ranges).await?;
+        differences.retain(|found| found.kind != DifferenceKind::Extra || self.extra_rows != ExtraRows::None);
         // List extra rows first, because an extra row may hold a unique value that the statement for a missing row needs.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
         self.handle_all(&differences).await
@@ -599,6 +603,21 @@ impl<'a> TableComparison<'a> {
                 .unwrap_or_else(|error| Err(FlowError::Died(Redactable::sensitive(error.to_string()))))
         })
     }
+}
+
+/// Returns the target table, with the job's filter if it shares the table with others.
+fn owned_part(table: &TableSchema, extra_rows: ExtraRows) -> TableSchema {
+    let mut on_target = table.on_target().into_owned();
+    on_target.map = table
+        .map
+        .clone()
+        .filter(|_| extra_rows == ExtraRows::InFilter)
+        .map(|mut map| {
+            map.columns.clear();
+            map.plain_columns.clear();
+            map
+        });
+    on_target
 }
 
 /// Returns the union of the source's executed sets in these answers.

@@ -11,7 +11,6 @@ use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::row::change::{Key, Row};
-use crate::core::schema::column::ColumnDefinition;
 use crate::core::scope::projection::Projection;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::core::verify::outline::TableOutline;
@@ -411,15 +410,8 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
     let target = table.on_target();
     let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
-    let is_stored = |column: &Column| {
-        !column.is_generated
-            || target
-                .definition
-                .column(&column.name)
-                .is_some_and(ColumnDefinition::is_stored)
-    };
-    let travels = target.columns.iter().enumerate().filter(|(_, column)| is_stored(column));
-    let columns: Vec<&Column> = travels.map(|(at, _)| &table.columns[name(at)]).collect();
+    let travels = (0..target.columns.len()).filter(|at| target.is_stored(*at));
+    let columns: Vec<&Column> = travels.map(|at| &table.columns[name(at)]).collect();
     // A string may contain the separator, so without the lengths, characters could move unnoticed from one string to the next.
     // The length of the last string is implied.
     let texts: Vec<&&Column> = columns.iter().filter(|column| is_text(column)).collect();

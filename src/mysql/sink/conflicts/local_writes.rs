@@ -3,7 +3,7 @@
 //! If the job has a `reverse_job`, `resolver` keeps one tracker per stream. A task follows the target's binary log from the
 //! position that the source has acknowledged. Nothing is stored durably: the next stream reads that part of the log again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,6 +87,7 @@ impl LocalWrites {
             applied: RowVersions::new(job.spill.clone()),
             tables: tables.clone(),
             source_uuid: source_uuid.to_owned(),
+            keyless: HashMap::new(),
             open: None,
         };
         let journal = Arc::new(Mutex::new(journal));
@@ -165,6 +166,12 @@ impl LocalWrites {
     /// Whether the row that `change` affects was also changed on the target before the source knew about that change.
     pub(crate) async fn is_concurrent(&self, acknowledged: Option<&TransactionSet>, change: &Change) -> Result<bool, Error> {
         self.journal.lock().await.is_concurrent(acknowledged, change)
+    }
+
+    /// Whether this is a keyless table with a local change that is not in `acknowledged`.
+    pub(crate) async fn has_keyless_change(&self, table: SchemaId, acknowledged: &TransactionSet) -> bool {
+        let journal = self.journal.lock().await;
+        journal.keyless.get(&table).is_some_and(|gtid| !acknowledged.contains(gtid))
     }
 
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
@@ -323,6 +330,8 @@ struct Journal {
     /// The replicated rows that have since overwritten entries of `versions` on the target. Each row is stored under the GTID of
     /// the version that it replaced.
     applied: RowVersions,
+    /// The last local transaction that changed each keyless table.
+    keyless: HashMap<SchemaId, TransactionId>,
     tables: GroupTables,
     source_uuid: String,
     /// The GTID and commit time of the transaction that is being read; `None` if that transaction was replicated from the source
@@ -351,6 +360,11 @@ impl Journal {
 
     fn record_change(&mut self, change: &Change) -> Result<(), FlowError> {
         let table = change.table();
+        if let Some((gtid, _)) = &self.open
+            && table_of(&self.tables, table)?.schema.key.is_none()
+        {
+            self.keyless.insert(table, gtid.clone());
+        }
         for KeyChange {
             key,
             after: row,

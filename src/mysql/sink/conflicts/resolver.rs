@@ -272,6 +272,25 @@ impl<'a> ConflictResolver<'a> {
         ))
     }
 
+    /// Fails with a retryable error if the step's table has no key, and has a local change that the source had not received. Such rows
+    /// cannot be told from stale ones. Call it after the table has been read.
+    pub(crate) async fn require_no_keyless_change(&mut self, step: &ResyncStep) -> Result<(), Error> {
+        let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, &step.acknowledged) else {
+            return Ok(());
+        };
+        local.catch_up(self.committer.owner().control()).await?;
+        if !local.has_keyless_change(step.chunk.table, acknowledged).await {
+            return Ok(());
+        }
+        let table = self.committer.committed().table(step.chunk.table)?.target_name();
+        Err(Error::Waiting {
+            object: format!("table {table} on the target"),
+            found: format!("the changes to {table} at the target's site to reach the source"),
+            expected: "a moment without such changes, because the table has no key".into(),
+            fix: "make sure that the reverse job is running, and pause the writes to this table at the target's site".into(),
+        })
+    }
+
     /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
     pub(crate) async fn write_compared(
         &mut self,
@@ -517,6 +536,10 @@ impl<'a> ConflictResolver<'a> {
                 StaleWrite::DisplacedSummarized => {
                     self.state.stale.invalidate();
                     return Ok(false);
+                }
+                StaleWrite::Blocked if self.state.stale.block(id) => {
+                    let table = self.committer.committed().table(id)?.target_name();
+                    return Err(Error::bad_row(table, "a stale row has the same unique value"));
                 }
                 StaleWrite::Blocked => {}
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::core::resync::definition::has_same_order;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
 use crate::core::row::change::Key;
+use crate::core::schema::index::{Index, IndexKind};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
@@ -21,6 +22,9 @@ pub(crate) struct StaleTable {
     pub ownership: TableOwnership,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
+    /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
+    /// the columns that only the target has.
+    relaxable_keys: Vec<Index>,
     /// The condition for rows that come after the chunks written so far.
     unwritten: String,
     /// The condition for rows that come after the chunks summarized so far.
@@ -50,8 +54,17 @@ impl StaleTable {
             None => "TRUE".to_owned(),
             cursor => rows_after(&table, cursor.as_ref())?,
         };
+        let ownership = TableOwnership::new(source, writers, &current, &[&table.definition]);
+        let is_relaxable = |index: &&Index| {
+            index.kind == IndexKind::Unique
+                && table.key.as_ref().is_none_or(|key| key.index != index.name)
+                && !ownership.foreign_indexes.contains(&index.name)
+                && ownership.is_sole_writer()
+                && !ownership.has_all_columns()
+        };
         Ok(Self {
-            ownership: TableOwnership::new(source, writers, &current, &[&table.definition]),
+            relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
+            ownership,
             is_ordered: has_same_order(&table, &current),
             table: Arc::new(table),
             unsummarized: unwritten.clone(),
@@ -110,6 +123,8 @@ fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> 
 pub(crate) struct StaleTables {
     tables: HashMap<SchemaId, StaleTable>,
     is_void: bool,
+    /// The table whose unique keys must be relaxed before the next stream.
+    blocked: Option<(SchemaId, Vec<Index>)>,
 }
 
 impl StaleTables {
@@ -123,6 +138,17 @@ impl StaleTables {
     /// Forgets a table whose resynchronization has ended or begins again.
     pub(crate) fn forget(&mut self, id: SchemaId) {
         self.tables.remove(&id);
+    }
+
+    /// Records that a row of this table cannot be written. Returns whether relaxing its unique keys may help.
+    pub(crate) fn block(&mut self, id: SchemaId) -> bool {
+        let keys = self.tables.get(&id).map(|stale| stale.relaxable_keys.clone());
+        self.blocked = keys.filter(|keys| !keys.is_empty()).map(|keys| (id, keys));
+        self.blocked.is_some()
+    }
+
+    pub(crate) fn take_blocked(&mut self) -> Option<(SchemaId, Vec<Index>)> {
+        self.blocked.take()
     }
 
     /// Records that a row was deleted from a range that has been summarized.

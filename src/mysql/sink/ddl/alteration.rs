@@ -185,7 +185,8 @@ pub(super) async fn plan(
 
     let changes_key = (before.key.is_some() || plan.table.key.is_some()) && key_differs(before, &plan.table);
     // After a crash, a finished rename would hide whether the table was altered.
-    let prefers_staging = (has_other_order || is_misplaced || renames_table(at)) && replaced.is_none();
+    let is_unsure = has_other_order || is_misplaced || renames_table(at) || has_uncompared_values(&plan.table);
+    let prefers_staging = is_unsure && replaced.is_none();
     let overwritten = taken.map(|column| format!("the values of column `{column}`"));
     let lost = if before.state.is_staged || ownership.is_sole_writer() && (changes_key || prefers_staging) {
         plan.change = None;
@@ -200,6 +201,12 @@ pub(super) async fn plan(
     };
     plan.objection = lost.map(|data| loss_objection(at, &reason, &data));
     Ok(plan)
+}
+
+/// Whether the target stores values that a resynchronization does not compare: the generated columns of a keyless table.
+fn has_uncompared_values(table: &TableSchema) -> bool {
+    let table = table.on_target();
+    table.key.is_none() && (0..table.columns.len()).any(|at| table.columns[at].is_generated && table.is_stored(at))
 }
 
 fn renames_table(at: &DdlContext) -> bool {
@@ -221,7 +228,7 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
 fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
     if skips_writes(table) {
         Some("the effect of `filter.skip`")
-    } else if at.has_loop_guard && (!at.is_paired || table.key.is_none()) {
+    } else if at.has_loop_guard && !at.is_paired {
         Some("changes made at the target's site that have not reached the source yet")
     } else {
         None

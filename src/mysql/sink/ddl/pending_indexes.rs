@@ -14,8 +14,9 @@ use tracing::{info, warn};
 use crate::core::copy::deferred_index::{deferred_indexes, plain_indexes};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
-use crate::core::schema::index::IndexKind;
+use crate::core::schema::index::{Index, IndexKind};
 use crate::core::stream::progress::CopyRow;
+use crate::core::table::schema::SchemaId;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
@@ -193,23 +194,55 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Commi
     Ok(())
 }
 
+/// Turns unique keys of a table that is being resynchronized into plain indexes. They become unique again after its last chunk.
+pub(crate) async fn relax_unique_keys(id: SchemaId, keys: &[Index], committer: &mut Committer) -> Result<(), Error> {
+    let progress = committer.committed();
+    let table = progress.table(id)?.target_name().clone();
+    let at = progress.copy_at(id)?;
+    let mut next = progress.next();
+    let row = CopyRow {
+        lacks_indexes: true,
+        ..progress.get().copy[at].clone()
+    };
+    next.copied = Some((at, row));
+    committer.commit(&[], next, 0).await?;
+    info!(%table, "stale rows have duplicate unique values, so the unique keys are not enforced until the resynchronization ends");
+    let mut session = committer.owner().connect_for_schema_change().await?;
+    let family = session.flavor().server().family;
+    let clause = |key: &Index| {
+        let plain = Index {
+            kind: IndexKind::Plain,
+            ..key.clone()
+        };
+        format!("DROP KEY {}, ADD {}", quote::identifier(&key.name), plain.sql(family))
+    };
+    let clauses = keys.iter().map(clause).collect::<Vec<_>>().join(", ");
+    committer
+        .with_heartbeats(ddl_session::alter(&mut session, &table, &clauses))
+        .await??;
+    committer.owner().close_session(session).await
+}
+
 async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> Result<(), Error> {
-    let sql = format!(
-        "SELECT DISTINCT index_name FROM information_schema.statistics WHERE {}",
-        quote::table_condition(&table.name)
-    );
-    let present: Vec<String> = session.rows(sql).await?;
-    let is_missing = |name: &str| !present.iter().any(|present| present.to_lowercase() == name.to_lowercase());
+    // A table that was dropped on the target is reported by its next change.
+    let Some(current) = inspect::definition(&mut session, &table.name).await? else {
+        session.close().await;
+        return Ok(());
+    };
     let definition = create::translated(&table, session.flavor().server());
     let unique = definition.indexes.iter().filter(|index| index.kind == IndexKind::Unique);
-    let missing = plain_indexes(&definition)
-        .chain(unique)
-        .filter(|index| is_missing(&index.name));
-    let mut clauses: Vec<String> = missing
-        .map(|index| format!("ADD {}", index.sql(definition.server.family)))
-        .collect();
-    // A table that was dropped on the target is reported by its next change.
-    if !clauses.is_empty() && inspect::table_exists(&mut session, &table.name).await? {
+    let mut clauses = Vec::new();
+    for index in plain_indexes(&definition).chain(unique) {
+        let add = format!("ADD {}", index.sql(definition.server.family));
+        match current.index(&index.name) {
+            None => clauses.push(add),
+            Some(own) if index.is_unique() && !own.is_unique() => {
+                clauses.push(format!("DROP KEY {}, {add}", quote::identifier(&own.name)));
+            }
+            Some(_) => {}
+        }
+    }
+    if !clauses.is_empty() {
         clauses.extend((!is_exclusive).then(|| "LOCK = NONE".to_owned()));
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), clauses.join(", "));
         while let Err(error) = ddl_session::statement(&mut session, &sql, &[&table.name]).await {

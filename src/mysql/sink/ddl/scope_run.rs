@@ -7,12 +7,14 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
@@ -100,12 +102,16 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let known = known.filter(|known| known.target_name() == by.table.target_name());
         by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
-        // A part of the log that the job never reads may contain a TRUNCATE that it would have skipped.
-        by.table.state.keeps_rows = registry.keeps_rows() && (by.table.state.keeps_rows || is_restart && known.is_some());
+        by.table.state.keeps_rows = registry.keeps_rows(by.table.state.keeps_rows, is_restart);
         let exists = known.is_some() && table_exists(committer.owner().control(), by.table.target_name()).await?;
         let mut manager = TableManager::new(committer, registry);
         let prepared = if exists {
-            let writers = manager.writers(&after, &by.table).await?;
+            // A table that leaves the job now still has its rows on the target.
+            let mut writers = manager.writers(&after, &by.table).await?;
+            if let (OtherWriters::None, Some(known)) = (writers, known) {
+                writers = manager.writers(&before.tables, known).await?;
+            }
+            by.table.state.was_shared |= matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown);
             manager.prepare_resync(known, &mut by.table, writers).await?
         } else {
             by.table.state = TableState::default();
@@ -122,7 +128,12 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     committer.execute(STRICT).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
+    let mut targets = before.tables.iter().map(|table| table.target_name().clone()).counts();
+    targets.retain(|_, tables| *tables > 1);
     let mut progress = change.progress_after(before, copy);
+    for table in &mut progress.tables {
+        table.state.was_shared |= targets.contains_key(table.target_name());
+    }
     progress.seq = progress.seq.next();
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
     for table in &given_up {

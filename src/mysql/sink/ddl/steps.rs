@@ -170,7 +170,7 @@ impl Steps<'_> {
     async fn create_target(&mut self, table: &TableSchema) -> Result<bool, Error> {
         let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
         shared::check(table, &others)?;
-        if others.is_empty() && !shared::is_merged(table) {
+        if others.is_empty() && !table.is_merged() {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();

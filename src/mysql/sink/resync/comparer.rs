@@ -166,6 +166,7 @@ impl Comparer {
             let table = chunk.table;
             let deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
             found.bytes = 0;
+            target.resolver().require_no_keyless_change(step).await?;
             if !deletes.is_empty() {
                 target.resolver().require_ownership(table).await?;
                 target.resolver().write_compared(step, &deletes, |_| ()).await?;
@@ -275,8 +276,12 @@ impl Comparer {
                 let hash = hasher.hash(after).map_err(bad_row)?;
                 match found.remove(&hash.identity) {
                     Some(before) if hasher.hash(&before).map_err(bad_row)? == hash => {}
-                    // Rows may have exchanged their unique values, so remove them all before any is written.
-                    Some(before) if sql.table().changes_unique_value(&before, after).map_err(bad_row)? => {
+                    // Rows may have exchanged their unique values, so remove them all before any is written. A generated value is
+                    // computed again only if its row is inserted.
+                    Some(before)
+                        if sql.table().changes_unique_value(&before, after).map_err(bad_row)?
+                            || hasher.has_same_input(&before, after).map_err(bad_row)? =>
+                    {
                         if stale.ownership.has_all_columns() {
                             deletes.push(Change::Delete { table, before });
                         }
@@ -316,7 +321,7 @@ impl Comparer {
         let table = &stale.table;
         let sql = format!(
             "SELECT {} FROM {rest}",
-            canonical::select_written(table, reader.session().flavor())
+            canonical::select_stored(table, reader.session().flavor())
         );
         loop {
             let mut state = initial.clone();

@@ -50,7 +50,11 @@ pub(crate) async fn other_owner(
 ) -> Result<Option<String>, Error> {
     let others = others(session, meta, job, tables, table).await?;
     let known = others.into_iter().next().map(|other| format!("{} is written", other.who));
-    Ok(known.or_else(|| is_merged(table).then(|| "data from another writer (the job has merge = true) is written".into())))
+    Ok(known.or_else(|| {
+        table
+            .is_merged()
+            .then(|| "data from another writer (the job has merge = true) is written".into())
+    }))
 }
 
 /// Returns who else writes to the target table of `table`. `tables` are this job's tables.
@@ -63,20 +67,8 @@ pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &T
 
 /// Like `writers`, given the result of `others`.
 pub(crate) fn classify(table: &TableSchema, others: &[SharedTableWriter], has_loop_guard: bool) -> OtherWriters {
-    if is_merged(table) || others.iter().any(|other| is_merged(&other.table)) {
-        OtherWriters::Unknown
-    } else if !others.is_empty() {
-        OtherWriters::DisjointShards
-    } else if has_loop_guard {
-        OtherWriters::TargetSite
-    } else {
-        OtherWriters::None
-    }
-}
-
-/// Whether the job declares that others also write to this table's target table (`merge = true`).
-pub(crate) fn is_merged(table: &TableSchema) -> bool {
-    table.map.as_ref().is_some_and(|map| map.merge)
+    let merged: Vec<bool> = others.iter().map(|other| other.table.is_merged()).collect();
+    OtherWriters::new(table, &merged, has_loop_guard)
 }
 
 /// Returns the other source tables that are replicated into the same target table. `tables` are this job's tables.
@@ -142,7 +134,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
     let key = target.key_names();
     let is_apart = |other: &&SharedTableWriter| {
         !may_collide(
-            is_merged(table) || other.is_foreign && is_merged(&other.table),
+            table.is_merged() || other.is_foreign && other.table.is_merged(),
             &rows,
             Some(&key),
             &RowSubset::from_table(&other.table),
