@@ -47,14 +47,15 @@ fn unportable_column_is_filled_from_the_source_unless_the_target_generates_it() 
         "{report}"
     );
     cluster.on_source(&["ALTER TABLE {}.computed ADD r DOUBLE DEFAULT (RAND())"]);
-    let status = cluster.await_state("failed").to_string();
-    assert!(status.contains("own expression for column `v`"), "{status}");
-    cluster.job_command("restart");
-    let rows = "SELECT GROUP_CONCAT(id, '=', v ORDER BY id) FROM {}.computed";
-    until("the new copy has an ordinary column", Duration::from_secs(30), || {
-        (cluster.text(&servers().target, generated).is_empty() && cluster.text(&servers().target, rows) == "1=1,2=0")
-            .then_some(())
+    let random = "SELECT IFNULL(GROUP_CONCAT(ROUND(r, 6) ORDER BY id), '') FROM {}.computed";
+    let default = "SELECT IFNULL(MAX(column_default), '') FROM information_schema.columns \
+                   WHERE table_schema = '{}' AND column_name = 'r'";
+    until("the new column has the source's values", Duration::from_secs(30), || {
+        let is_equal = cluster.text(&servers().target, default) == "rand()"
+            && cluster.text(&servers().target, random) == cluster.text(&servers().source, random);
+        is_equal.then_some(())
     });
+    assert_eq!(cluster.text(&servers().target, generated), "computed");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::servers;
 use support::traffic::Traffic;
-use support::wait::has_applied;
+use support::wait::{has_applied, until};
 
 const JOB: &str = "living";
 /// Rows of the table that comes into a running job.
@@ -337,19 +337,12 @@ fn adding_a_shard_keeps_the_other_shards_rows() {
     assert_eq!(cluster.text(&servers().target, rows), "1a,11b");
 
     // The first one does not say `merge`, and shares its table all the same.
-    for table in ["{}.a", "{}.b"] {
-        let refused = cluster
-            .peers
-            .any()
-            .json(&["resync", &cluster.job.name, "--table", &cluster.expand(table), "--yes"]);
-        assert!(refused.unwrap_err().contains("PEER1743"), "{table}");
-    }
-    cluster.job.extra = cluster.job.extra.replace("id < 10", "id < 9");
-    for command in [&["plan", &cluster.file()][..], &["submit", &cluster.file(), "--update"]] {
-        assert!(
-            cluster.peers.any().json(command).unwrap_err().contains("PEER1743"),
-            "{command:?}"
-        );
+    cluster.on_target(&["UPDATE {}.every SET v = 'x'"]);
+    for (table, expected) in [("{}.a", "1a,11x"), ("{}.b", "1a,11b")] {
+        cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand(table), "--yes"]);
+        until("the shard is resynchronized", Duration::from_secs(30), || {
+            (cluster.text(&servers().target, rows) == expected).then_some(())
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::safety::unportable_columns;
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::{TableDefinition, Unsupported};

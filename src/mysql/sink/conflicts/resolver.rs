@@ -267,7 +267,7 @@ impl<'a> ConflictResolver<'a> {
             return Ok(());
         }
         Err(Error::lost(
-            &now.table.name.to_string(),
+            now.table.name.to_string(),
             "the table's writers have changed".to_owned(),
         ))
     }

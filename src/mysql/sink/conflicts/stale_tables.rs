@@ -2,6 +2,7 @@
 //! (docs/algorithms/resync.md#unique).
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use crate::core::resync::definition::has_same_order;
@@ -129,8 +130,8 @@ pub(crate) struct StaleTables {
 
 impl StaleTables {
     pub(crate) async fn get(&mut self, committer: &mut Committer, id: SchemaId) -> Result<&mut StaleTable, Error> {
-        if !self.tables.contains_key(&id) {
-            self.tables.insert(id, StaleTable::load(committer, id).await?);
+        if let Entry::Vacant(entry) = self.tables.entry(id) {
+            entry.insert(StaleTable::load(committer, id).await?);
         }
         Ok(self.tables.get_mut(&id).expect("it was just inserted"))
     }

@@ -537,30 +537,29 @@ impl TargetChange {
     }
 
     /// Runs the statement, if there is anything to do.
-    pub(super) async fn execute(&mut self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
-        match self.run_statement(session, at).await {
+    pub(super) async fn execute(&mut self, session: &mut Session) -> Result<(), Error> {
+        match self.run_statement(session).await {
             Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
                 self.before.prefix_checks(&self.name.table);
                 self.after.prefix_checks(&self.name.table);
-                self.run_statement(session, at).await
+                self.run_statement(session).await
             }
             outcome => outcome,
         }
     }
 
-    async fn run_statement(&self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
+    async fn run_statement(&self, session: &mut Session) -> Result<(), Error> {
         let [before, after, current] = [&self.before, &self.after, &self.current].map(|table| table.in_zone_of(&self.session));
         let change = TableChange {
             before: &before,
             after: &after,
             intent: &self.intent,
         };
-        let Some(sql) = change.statement(&self.name, &current, at.server) else {
-            return Ok(());
-        };
-        let is_new = |table: &&TableName| !self.before.references().any(|old| old == *table);
-        let tables: Vec<&TableName> = self.after.references().filter(is_new).chain([&self.name]).collect();
-        ddl_session::run_as(session, &sql, &tables, &self.session).await
+        if self.is_resynced {
+            ddl_session::alter_before_resync(session, &self.name, change, &current, &self.session).await
+        } else {
+            ddl_session::alter_as(session, &self.name, change, &current, &self.session).await
+        }
     }
 
     /// Compares the table's real definition with the expected one.

@@ -103,7 +103,7 @@ impl Steps<'_> {
         } = self.plan.alteration.take().expect("every alteration is planned");
         let before = self.at.known(name)?.clone();
         if let Some(mut change) = change {
-            let executed = change.execute(self.session, self.at).await;
+            let executed = change.execute(self.session).await;
             let outcome = match self.executed(executed) {
                 Ok(()) => change.check(self.session, self.at).await,
                 failed => failed,

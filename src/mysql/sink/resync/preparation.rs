@@ -12,7 +12,7 @@ use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::session::DdlSession;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::table::compatibility::key_difference;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{Column, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
@@ -63,14 +63,11 @@ pub(crate) async fn prepare(
             intent: &ChangeIntent::default(),
         };
         let altering = async {
-            if let Some(sql) = change.statement(&name, &current, server) {
-                let tables: Vec<&TableName> = after.references().chain([&name]).collect();
-                let settings = DdlSession {
-                    sql_mode: ddl_session::resync_mode(&ownership),
-                    ..DdlSession::default()
-                };
-                ddl_session::run_as(session, &sql, &tables, &settings).await?;
-            }
+            let settings = DdlSession {
+                sql_mode: ddl_session::resync_mode(&ownership),
+                ..DdlSession::default()
+            };
+            ddl_session::alter_before_resync(session, &name, change, &current, &settings).await?;
             create::require_suitable(session, &on_target).await
         };
         match altering.await {

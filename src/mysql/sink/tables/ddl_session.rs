@@ -14,6 +14,9 @@ use crate::core::fault::Fault;
 use crate::core::ids::JobId;
 use crate::core::redactable::Redactable;
 use crate::core::resync::ownership::TableOwnership;
+use crate::core::schema::TableDefinition;
+use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::column::ColumnDefault;
 use crate::core::schema::session::sql_mode;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
@@ -26,7 +29,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session;
 
-/// The session settings for peer's own statements. They include everything that `run_as` sets, so that no setting leaks
+/// The session settings for peer's own statements. They include everything that `alter_as` sets, so that no setting leaks
 /// from one statement to the next.
 const OWN_SETTINGS: [&str; 13] = [
     "sql_quote_show_create = ON",
@@ -60,6 +63,8 @@ const RELAXED_SETTINGS: [(&str, &str); 5] = [
 ];
 /// The account lacks a privilege, here SESSION_VARIABLES_ADMIN.
 const ACCESS_DENIED: u16 = 1227;
+/// `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
+const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
 /// Maximum wait for an older session of the job to end after it was killed.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for one statement, enough to rebuild a table of terabytes. A dead server is detected much earlier, when the
@@ -167,8 +172,52 @@ pub(crate) fn resync_mode(ownership: &TableOwnership) -> u64 {
     }
 }
 
-/// Like `statement`, under those settings of a source's session that determine the values of existing rows.
-pub(crate) async fn run_as(session: &mut Session, sql: &str, tables: &[&TableName], source: &DdlSession) -> Result<(), Error> {
+/// Like `alter_as`, for a table that is resynchronized afterwards. MySQL refuses to fill a new column from a nondeterministic
+/// default, so such a column is added first, and gets its default in a second statement.
+pub(crate) async fn alter_before_resync(
+    session: &mut Session,
+    name: &TableName,
+    change: TableChange<'_>,
+    current: &TableDefinition,
+    source: &DdlSession,
+) -> Result<(), Error> {
+    match alter_as(session, name, change, current, source).await {
+        Err(error) if error.server_code() == Some(UNSAFE_SYSTEM_FUNCTION) => {}
+        outcome => return outcome,
+    }
+    let mut unfilled = change.after.clone();
+    for column in &mut unfilled.columns {
+        if change.origin(&column.name).is_none() && matches!(column.default, Some(ColumnDefault::Expression(_))) {
+            column.default = None;
+        }
+    }
+    let addition = TableChange {
+        after: &unfilled,
+        ..change
+    };
+    alter_as(session, name, addition, current, source).await?;
+    let defaults = TableChange {
+        before: &unfilled,
+        after: change.after,
+        intent: &ChangeIntent::default(),
+    };
+    alter_as(session, name, defaults, &unfilled, source).await
+}
+
+/// Makes `change` in the table `name`, whose definition is `current`. The statement runs under those settings of a source's session
+/// that determine the values of existing rows.
+pub(crate) async fn alter_as(
+    session: &mut Session,
+    name: &TableName,
+    change: TableChange<'_>,
+    current: &TableDefinition,
+    source: &DdlSession,
+) -> Result<(), Error> {
+    let Some(sql) = change.statement(name, current, session.flavor().server()) else {
+        return Ok(());
+    };
+    let is_new = |table: &&TableName| !change.before.references().any(|old| old == *table);
+    let tables: Vec<&TableName> = change.after.references().filter(is_new).chain([name]).collect();
     let mut settings = vec![
         format!(
             "timestamp = {}.{:06}",
@@ -191,7 +240,7 @@ pub(crate) async fn run_as(session: &mut Session, sql: &str, tables: &[&TableNam
         settings.push(format!("auto_increment_offset = {offset}"));
     }
     session.set(&settings).await?;
-    let outcome = statement(session, sql, tables).await;
+    let outcome = statement(session, &sql, &tables).await;
     if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
         prepare(session).await?;
     }
