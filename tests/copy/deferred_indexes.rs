@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::cluster::TestCluster;
+use support::servers::servers;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The start of the statement that builds the indexes.
@@ -96,6 +97,25 @@ fn end(cluster: &TestCluster) {
     cluster.await_equal(LIMIT);
     let left = format!("SELECT COUNT(*) FROM {}.copy WHERE state <> 'done'", cluster.schema.meta);
     assert_eq!(cluster.target_number(&left), 0);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn emptied_table_gets_the_indexes_that_an_earlier_copy_left_out() {
+    let mut cluster = set_up("idxleft");
+    cluster.job.extra.clear();
+    cluster.job.sink = "existing_table = \"truncate\"\n".into();
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20), a INT DEFAULT 5, UNIQUE KEY u (id, a), KEY other_name (a))",
+        "INSERT INTO {}.t (id, v) VALUES (1, 'old')",
+    ]);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit();
+    cluster.await_state("streaming");
+    let names = "SELECT GROUP_CONCAT(DISTINCT index_name ORDER BY LOWER(index_name)) FROM information_schema.statistics \
+                 WHERE table_schema = '{}' AND table_name = 't'";
+    assert_eq!(cluster.text(&servers().target, names), "b`x,hidden,other_name,PRIMARY,u");
 }
 
 /// Kills the peer that runs the sink, waits for another one, and starts it again.

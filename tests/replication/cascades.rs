@@ -61,6 +61,27 @@ fn rows_deleted_by_a_cascade_during_the_copy_stay_deleted() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn rows_that_a_cascade_moves_behind_the_cursor_are_copied() {
+    let mut cluster = set_up("casmove");
+    cluster.on_source(&[
+        "ALTER TABLE {}.a DROP PRIMARY KEY, ADD PRIMARY KEY (p, id)",
+        "DELETE FROM {}.z",
+    ]);
+    cluster.job.extra = "[link]\nrate = \"300 KB/s\"\ncompression = \"none\"\n".into();
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit();
+    cluster.await_status("child rows are on the target", |status| {
+        status["copy"]["rows"].as_u64() > Some(2000)
+    });
+    cluster.on_source(&["UPDATE {}.p SET id = 0 WHERE id = 2000"]);
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.a WHERE p = 1999"), 0);
+    cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
+    cluster.await_state("streaming");
+    cluster.await_equal(LIMIT);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn cascading_child_is_refused_if_mapped_or_without_its_parent() {
     let mut cluster = set_up("casrefuse");
     cluster.peers.add("one", "dc1", &[]);

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason, ReadRows};
-use crate::core::row::cascade::CascadeGraph;
+use crate::core::row::cascade::{CascadeGraph, may_change_keys};
 use crate::core::row::change::{Change, Key};
 use crate::core::row::layout::RowError;
 use crate::core::stream::item::Item;
@@ -165,7 +165,8 @@ impl CopyState {
 
     /// Routes a cascading change. The target repeats the cascade itself, which goes wrong only if the cascade must pass through a
     /// row that is not copied yet to reach a row that is. Child tables are copied after their parents, so this can only happen if
-    /// foreign keys form a cycle. In that case, the copy of each affected table is restarted (docs/algorithms/copy.md#cascades).
+    /// foreign keys form a cycle. A cascade that changes a child's key can also move rows across its cursor. In both cases, the copy of
+    /// each affected table is restarted (docs/algorithms/copy.md#cascades).
     fn route_cascade(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         let parent = change.table();
         let is_incomplete = |id: &SchemaId| self.tables.get(id).is_some_and(|table| !table.is_done());
@@ -180,6 +181,10 @@ impl CopyState {
                     .filter(has_rows)
                     .map(|child| (child, gap)),
             );
+            let is_child = self.family.children(parent).any(|child| child == gap);
+            if is_child && has_rows(&gap) && may_change_keys(&change, self.tables[&gap].schema()) {
+                stale.insert(gap, gap);
+            }
         }
         for (id, gap) in stale {
             if !self.tables.get_mut(&id).is_some_and(CopyTable::restart) {

@@ -13,6 +13,7 @@ use crate::core::row::image::PartialRow;
 use crate::core::row::key::KeyOrder;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::schema::constraint::{ForeignKey, ReferenceAction};
+use crate::core::sql::name::has_name;
 use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
 
 /// The cascade relationships among the tables of a job.
@@ -177,6 +178,14 @@ pub(crate) fn self_references(table: &TableSchema) -> Option<Vec<Vec<usize>>> {
         .filter(|cascade| cascade.parent == table.name)
         .map(columns_of)
         .collect()
+}
+
+/// Whether the cascade of a parent's `change` can give rows of `child` another key.
+pub(crate) fn may_change_keys(change: &Change, child: &TableSchema) -> bool {
+    let is_delete = matches!(change, Change::Delete { .. } | Change::Partial { after: None, .. });
+    let key = child.key_names();
+    let updating = child.definition.cascading_keys().filter(|own| own.effects()[1].is_some());
+    !is_delete && updating.flat_map(|own| &own.columns).any(|name| has_name(&key, name))
 }
 
 /// Returns the ordinals of the columns of `parent` that `others` refer to; `None` if nothing cascades from `parent`.

@@ -462,7 +462,9 @@ impl Interleaver {
         Error::NotReplicable {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
-            expected: "no cascading changes to tables in a foreign key cycle while those tables are being copied".into(),
+            expected:
+                "no cascade that passes through a foreign key cycle or changes a primary key while the table is being copied"
+                    .into(),
             fix: "pause the writes that cause cascading changes, and run `peer restart`. Alternatively, restore a backup on the \
                 target and set `start` to the backup's GTID set"
                 .into(),

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use crate::core::copy::deferred_index::{deferred_indexes, plain_indexes};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::redactable;
+use crate::core::schema::compare::{Likeness, index_likeness};
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::SchemaId;
@@ -231,10 +232,13 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     };
     let definition = create::translated(&table, session.flavor().server());
     let unique = definition.indexes.iter().filter(|index| index.kind == IndexKind::Unique);
+    let is_alias =
+        |own: &Index, index: &Index| definition.index(&own.name).is_none() && index_likeness(index, own) == Likeness::Same;
     let mut clauses = Vec::new();
     for index in plain_indexes(&definition).chain(unique) {
         let add = format!("ADD {}", index.sql(definition.server.family));
         match current.index(&index.name) {
+            None if current.indexes.iter().any(|own| is_alias(own, index)) => {}
             None => clauses.push(add),
             Some(own) if index.is_unique() && !own.is_unique() => {
                 clauses.push(format!("DROP KEY {}, {add}", quote::identifier(&own.name)));

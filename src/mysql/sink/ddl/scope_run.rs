@@ -177,7 +177,10 @@ pub(crate) async fn clear_tables(
                 recreate(row, committer).await?;
                 !deferred_indexes(&table, row.rows_estimate).is_empty()
             }
-            _ if empty(&table.name, committer, stop).await? => row.lacks_indexes,
+            // An earlier job may have been purged before it built the indexes.
+            _ if empty(&table.name, committer, stop).await? => {
+                row.lacks_indexes || !deferred_indexes(&table, row.rows_estimate).is_empty()
+            }
             _ => break,
         };
         let mut next = committer.committed().next();
