@@ -6,6 +6,7 @@
 
 mod cli;
 mod cluster;
+mod combinations;
 mod conflicts;
 mod copy;
 mod cutover;

@@ -14,7 +14,7 @@ mod outline;
 mod pairs;
 mod replica;
 mod script;
-mod session;
+pub mod session;
 mod shrink;
 mod trial;
 

@@ -1,0 +1,120 @@
+//! An operator who runs a peer, and who answers every stop with the commands that the job suggests and with nothing else.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::combinations::topology::Job;
+use crate::combinations::{Failure, Outcome, setting, variable};
+use crate::support::peers::PeerGroup;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// A job that stops more often than this in one round does not converge.
+const STOPS_MAX: usize = 12;
+
+pub struct Operator {
+    pub peers: PeerGroup,
+    start: Instant,
+    /// The steps of the seed, for the report of a failure.
+    pub journal: Vec<String>,
+    /// The error codes of all stops.
+    pub stops: Vec<String>,
+    /// The errors of this round whose commands have been run.
+    answered: Vec<String>,
+    /// Whether a job has been told in this round to resynchronize all tables, which lets a failed job skip transactions.
+    pub may_have_skipped: bool,
+}
+
+impl Operator {
+    pub fn new() -> Self {
+        let mut peers = PeerGroup::new("combinations");
+        let level = variable("LOG").unwrap_or_else(|| "warn".to_owned());
+        peers.add_with_env("one", "dc1", &[("PEER_LOG", &level)]);
+        Self {
+            peers,
+            start: Instant::now(),
+            journal: Vec::new(),
+            stops: Vec::new(),
+            answered: Vec::new(),
+            may_have_skipped: false,
+        }
+    }
+
+    pub fn note(&mut self, line: &str) {
+        self.journal.push(format!("[{:.1?}] {line}", self.start.elapsed()));
+    }
+
+    pub fn begin_round(&mut self) {
+        self.note("-- next round");
+        self.answered.clear();
+        self.may_have_skipped = false;
+    }
+
+    pub fn run(&mut self, arguments: &[&str]) -> Outcome {
+        let line = format!("peer {}", arguments.join(" "));
+        self.note(&line);
+        self.may_have_skipped |= arguments[0] == "resync" && !arguments.contains(&"--table");
+        let answer = self.peers.any().json(arguments);
+        answer
+            .map(drop)
+            .map_err(|output| Failure::Refusal(format!("`{line}`: {output}")))
+    }
+
+    pub fn kill_peer(&mut self) {
+        self.note("kill the peer");
+        self.peers.kill_all();
+    }
+
+    pub fn start_peer(&mut self) {
+        self.note("start the peer");
+        self.peers.restart_all();
+    }
+
+    pub fn status(&self, job: Job) -> Outcome<Value> {
+        self.peers.any().status(job.name).map_err(Failure::Refusal)
+    }
+
+    /// Waits until `is_reached` accepts the status of a running job. Resumes the job and answers its stops on the way.
+    pub fn drive(&mut self, job: Job, mut is_reached: impl FnMut(&Value) -> bool) -> Outcome {
+        let deadline = Instant::now() + Duration::from_secs(setting("TIMEOUT", 90));
+        loop {
+            let status = self.status(job)?;
+            if status["failure"].is_object() {
+                self.answer(job, &status["failure"])?;
+            } else if status["holds"].as_array().is_some_and(|holds| !holds.is_empty()) {
+                self.run(&["resume", job.name])?;
+            } else if is_reached(&status) {
+                self.note(&format!("-- {} is {}", job.name, status["state"]));
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                let fields = ["headline", "errors", "position", "copy"].map(|field| format!("{field} = {}", status[field]));
+                return Err(Failure::Hang(fields.join("\n  ")));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn answer(&mut self, job: Job, failure: &Value) -> Outcome {
+        let [code, text, fix] = ["code", "text", "fix"].map(|field| failure[field].as_str().unwrap_or_default());
+        let error = format!("{}: {code} {text}; fix: {fix}", job.name);
+        self.note(&format!("-- {error}"));
+        let commands: Vec<Vec<String>> = serde_json::from_value(failure["commands"].clone()).unwrap_or_default();
+        if commands.is_empty() {
+            return Err(Failure::DeadEnd(error));
+        }
+        let is_purge = commands.iter().any(|arguments| arguments[0] == "purge");
+        if is_purge || self.answered.contains(&error) || self.answered.len() == STOPS_MAX {
+            return Err(Failure::BadAdvice(error));
+        }
+        for arguments in &commands {
+            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            self.run(&arguments)
+                .map_err(|refusal| Failure::BadAdvice(format!("{refusal}, after {error}")))?;
+        }
+        self.stops.push(code.to_owned());
+        self.answered.push(error);
+        Ok(())
+    }
+}

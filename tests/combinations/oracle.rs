@@ -1,0 +1,158 @@
+//! Compares a target table with the model and with its sources, by plain SELECTs.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use itertools::{EitherOrBoth, Itertools};
+
+use crate::combinations::model::{Leftover, TableModel};
+use crate::combinations::site::Site;
+use crate::combinations::topology::{Table, Topology};
+use crate::combinations::{Failure, Outcome};
+use crate::differential::session::{Session, TextRow};
+
+/// The name of the column and of the index that only a wider target has. The tester sets the column to the row's id.
+pub const OWN: &str = "own";
+
+pub struct Comparison<'a> {
+    pub topology: &'a Topology,
+    pub sessions: &'a mut BTreeMap<Site, Session>,
+    pub model: &'a TableModel,
+    pub table: Table,
+    pub target: Site,
+}
+
+impl Comparison<'_> {
+    /// Returns the `v` of each row that only the target has, by id.
+    pub fn run(mut self) -> Outcome<BTreeMap<u64, u64>> {
+        let columns = self.compare_definitions()?;
+        let leftovers = self.compare_with_model()?;
+        self.compare_with_sources(&columns, &leftovers)?;
+        if self.model.is_wider {
+            self.check_own_column()?;
+        }
+        Ok(leftovers)
+    }
+
+    /// Returns the names of the replicated columns.
+    fn compare_definitions(&mut self) -> Outcome<Vec<String>> {
+        let mut expected = self.definition(Site::A);
+        if let Some(columns) = self.topology.columns(self.table) {
+            expected.retain(|[kind, name, _]| kind != "column" || columns.contains(&name.as_str()));
+        }
+        let (own, mut actual): (Vec<_>, Vec<_>) = self.definition(self.target).into_iter().partition(|[_, name, _]| name == OWN);
+        if self.model.is_wider && own.len() != 2 {
+            return Err(Failure::Loss(
+                self.describe(format!("its own column or index is gone: {own:?}")),
+            ));
+        }
+        let is_decidable = |[_, name, _]: &[String; 3]| !self.model.undecidable_columns.contains(name);
+        actual.retain(is_decidable);
+        self.require_equal(
+            "definition",
+            expected.iter().filter(|line| is_decidable(line)).cloned().collect(),
+            actual,
+        )?;
+        let columns = expected.into_iter().filter(|[kind, ..]| kind == "column");
+        Ok(columns.map(|[_, name, _]| name).collect())
+    }
+
+    /// Lists the kind, name and description of each column, index and foreign key.
+    fn definition(&mut self, site: Site) -> Vec<[String; 3]> {
+        let table = format!("table_name = '{}'", self.table.name());
+        let queries = [
+            format!(
+                "SELECT 'column', column_name, CONCAT_WS(' ', data_type, character_maximum_length, datetime_precision, is_nullable) \
+                 FROM information_schema.columns WHERE table_schema = DATABASE() AND {table}"
+            ),
+            format!(
+                "SELECT IF(MIN(non_unique), 'index', 'unique'), index_name, GROUP_CONCAT(column_name ORDER BY seq_in_index) \
+                 FROM information_schema.statistics WHERE table_schema = DATABASE() AND {table} GROUP BY index_name"
+            ),
+            format!(
+                "SELECT 'foreign key', referenced_table_name, delete_rule \
+                 FROM information_schema.referential_constraints WHERE constraint_schema = DATABASE() AND {table}"
+            ),
+        ];
+        queries.iter().flat_map(|sql| self.session(site).records(sql)).collect()
+    }
+
+    fn compare_with_model(&mut self) -> Outcome<BTreeMap<u64, u64>> {
+        let leftovers = self.model.leftovers(self.topology);
+        let (kept, actual): (Vec<_>, Vec<_>) = self.pairs("v").into_iter().partition(|(id, _)| leftovers.contains_key(id));
+        let kept: BTreeMap<u64, u64> = kept.into_iter().collect();
+        for (id, leftover) in &leftovers {
+            let found = kept.get(id);
+            if let Leftover::Required(v) = leftover
+                && found.is_none_or(|found| v.is_some_and(|v| v != *found))
+            {
+                let problem = format!("row {id} must be kept with v = {v:?}, but has v = {found:?}");
+                return Err(Failure::Loss(self.describe(problem)));
+            }
+        }
+        let modulus = self.topology.filter_modulus();
+        let rows = self.model.rows.iter();
+        let selected = rows.filter(|(_, row)| modulus.is_none_or(|modulus| row.v % modulus != 0));
+        let expected = selected.flat_map(|(id, row)| std::iter::repeat_n((*id, row.v), row.copies));
+        self.require_equal("(id, v)", expected.collect(), actual)?;
+        Ok(kept)
+    }
+
+    /// Compares all replicated columns, which the model does not track.
+    fn compare_with_sources(&mut self, columns: &[String], leftovers: &BTreeMap<u64, u64>) -> Outcome {
+        let select = format!("SELECT {} FROM {}", columns.join(", "), self.table.name());
+        let filter = self
+            .topology
+            .filter_modulus()
+            .map(|modulus| format!(" WHERE v % {modulus} <> 0"));
+        let mut expected: Vec<TextRow> = Vec::new();
+        for site in self.topology.origins() {
+            let sql = select.clone() + filter.as_deref().unwrap_or_default();
+            expected.extend(self.session(*site).try_rows(&sql).unwrap());
+        }
+        let sql = format!("{select} WHERE id NOT IN ({})", leftovers.keys().chain(&[0]).join(", "));
+        let actual = self.session(self.target).try_rows(&sql).unwrap();
+        self.require_equal(&format!("({})", columns.join(", ")), expected, actual)
+    }
+
+    fn check_own_column(&mut self) -> Outcome {
+        let mut lost = self.pairs(OWN);
+        lost.retain(|(id, own)| self.model.is_confirmed(*id) && own != id);
+        if lost.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Loss(self.describe(format!("(id, {OWN}) was reset in {lost:?}"))))
+    }
+
+    /// Reads the id and one more column of each row of the target.
+    fn pairs(&mut self, column: &str) -> Vec<(u64, u64)> {
+        let sql = format!("SELECT id, {column} FROM {}", self.table.name());
+        let rows = self.session(self.target).records(&sql).into_iter();
+        rows.map(|[id, value]| (id.parse().unwrap(), value.parse().unwrap()))
+            .collect()
+    }
+
+    fn require_equal<T: Ord + Debug>(&self, what: &str, mut expected: Vec<T>, mut actual: Vec<T>) -> Outcome {
+        expected.sort();
+        actual.sort();
+        if expected == actual {
+            return Ok(());
+        }
+        let differences = expected
+            .iter()
+            .merge_join_by(&actual, Ord::cmp)
+            .filter(|pair| !pair.is_both());
+        let (missing, extra): (Vec<_>, Vec<_>) = differences.take(8).map(EitherOrBoth::left_and_right).unzip();
+        let [missing, extra] = [missing, extra].map(|items| items.into_iter().flatten().collect_vec());
+        let problem = format!("{what}: missing {missing:?}, extra {extra:?}").replace("Some", "");
+        Err(Failure::Difference(self.describe(problem)))
+    }
+
+    fn describe(&self, problem: impl std::fmt::Display) -> String {
+        format!("{} on {:?}: {problem}", self.table.name(), self.target)
+    }
+
+    fn session(&mut self, site: Site) -> &mut Session {
+        self.sessions.get_mut(&site).unwrap()
+    }
+}

@@ -1,0 +1,52 @@
+//! The database servers of one worker. They are reused between seeds, but not shared, because accidents affect a whole server.
+
+use std::cell::OnceCell;
+
+use crate::differential::session::{self, Session};
+use crate::support::servers::{Role, Server};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Site {
+    A,
+    B,
+    C,
+}
+
+impl Site {
+    /// Each site writes its own range of ids, which begins here.
+    pub fn first_id(self) -> u64 {
+        self as u64 * 100_000
+    }
+
+    pub fn of_id(id: u64) -> Self {
+        [Self::A, Self::B, Self::C][usize::try_from(id / Self::B.first_id()).unwrap()]
+    }
+}
+
+pub struct Sites {
+    worker: u64,
+    servers: [OnceCell<Server>; 3],
+}
+
+impl Sites {
+    pub fn new(worker: u64) -> Self {
+        Self {
+            worker,
+            servers: Default::default(),
+        }
+    }
+
+    /// Starts the server when it is first needed.
+    pub fn server(&self, site: Site) -> Server {
+        let role = if site == Site::A { Role::Source } else { Role::Target };
+        *self.servers[site as usize].get_or_init(|| session::start(role, None, &format!("{site:?}{}", self.worker)))
+    }
+}
+
+/// Deletes the server's binary logs and its GTID history.
+pub fn reset_binary_logs(session: &mut Session) {
+    // MySQL 8.2 renamed the statement.
+    if session.try_run(b"RESET BINARY LOGS AND GTIDS").is_err() {
+        session.run("RESET MASTER");
+    }
+}

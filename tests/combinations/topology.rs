@@ -1,0 +1,231 @@
+//! The jobs and tables of a seed.
+
+use std::fmt::Write;
+
+use crate::combinations::site::{Site, Sites};
+use crate::support::accounts;
+use crate::support::random::Random;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Plain,
+    Filtered,
+    Archive,
+    Wider,
+    Shards,
+    Pair,
+    Chain,
+}
+
+impl Kind {
+    /// Consecutive seeds cover all kinds.
+    pub fn of_seed(seed: u64) -> Self {
+        use Kind::{Archive, Chain, Filtered, Pair, Plain, Shards, Wider};
+        [Chain, Plain, Filtered, Archive, Wider, Shards, Pair][usize::try_from(seed % 7).unwrap()]
+    }
+}
+
+/// Every table has the columns `id` and `v`, which the model tracks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Table {
+    /// Has a secondary unique key.
+    Items,
+    /// Has a key that begins with text.
+    Names,
+    /// Has no key.
+    Events,
+    /// Cascades from `Items`.
+    Parts,
+}
+
+impl Table {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Items => "items",
+            Self::Names => "names",
+            Self::Events => "events",
+            Self::Parts => "parts",
+        }
+    }
+
+    pub fn create_sql(self) -> String {
+        let rest = match self {
+            Self::Items => ", u INT, PRIMARY KEY (id), UNIQUE KEY u (u)",
+            Self::Names => ", name VARCHAR(20) NOT NULL, PRIMARY KEY (name, id)",
+            Self::Events => "",
+            Self::Parts => {
+                ", item INT NOT NULL, PRIMARY KEY (id), KEY item (item), FOREIGN KEY (item) REFERENCES items (id) ON DELETE CASCADE"
+            }
+        };
+        format!(
+            "CREATE TABLE {} (id INT NOT NULL, v INT NOT NULL, note VARCHAR(100), at DATETIME(6){rest}) COLLATE utf8mb4_general_ci",
+            self.name()
+        )
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Job {
+    pub name: &'static str,
+    pub source: Site,
+    pub target: Site,
+}
+
+#[derive(Clone, Debug)]
+pub struct Topology {
+    pub kind: Kind,
+    /// Selects the second form of a kind; see the methods that read it.
+    is_variant: bool,
+    is_renamed: bool,
+    schema: String,
+    /// The number of updates of the jobs so far. It changes the row filter and the size of the chunks.
+    pub revision: u64,
+}
+
+impl Topology {
+    pub fn draw(seed: u64, random: &mut Random) -> Self {
+        let kind = Kind::of_seed(seed);
+        Self {
+            kind,
+            is_variant: random.below(2) == 0,
+            is_renamed: random.below(3) == 0 && !matches!(kind, Kind::Pair | Kind::Chain),
+            schema: format!("seed{seed}"),
+            revision: 0,
+        }
+    }
+
+    /// The jobs, in the order in which they are submitted and repaired.
+    pub fn jobs(&self) -> Vec<Job> {
+        let job = |name, source, target| Job { name, source, target };
+        let second = match self.kind {
+            Kind::Shards => Some(job("c-to-b", Site::C, Site::B)),
+            Kind::Pair => Some(job("b-to-a", Site::B, Site::A)),
+            Kind::Chain => Some(job("b-to-c", Site::B, Site::C)),
+            _ => None,
+        };
+        [job("a-to-b", Site::A, Site::B)].into_iter().chain(second).collect()
+    }
+
+    pub fn sites(&self) -> &'static [Site] {
+        match self.kind {
+            Kind::Shards | Kind::Chain => &[Site::A, Site::B, Site::C],
+            _ => &[Site::A, Site::B],
+        }
+    }
+
+    /// The sites where the tables are created and altered.
+    pub fn origins(&self) -> &'static [Site] {
+        match self.kind {
+            Kind::Shards => &[Site::A, Site::C],
+            _ => &[Site::A],
+        }
+    }
+
+    pub fn tables(&self) -> &'static [Table] {
+        match self.kind {
+            Kind::Plain | Kind::Wider | Kind::Pair => &[Table::Items, Table::Names, Table::Events, Table::Parts],
+            Kind::Filtered | Kind::Chain => &[Table::Items, Table::Names, Table::Events],
+            Kind::Archive | Kind::Shards => &[Table::Items, Table::Names],
+        }
+    }
+
+    pub fn schema(&self, site: Site) -> String {
+        let suffix = if self.is_renamed && site == Site::B { "_dr" } else { "" };
+        format!("{}{suffix}", self.schema)
+    }
+
+    pub fn meta_schema(&self) -> String {
+        format!("{}_meta", self.schema)
+    }
+
+    pub fn skips_deletes(&self) -> bool {
+        self.kind == Kind::Archive && !self.is_variant
+    }
+
+    pub fn skips_truncate(&self) -> bool {
+        self.kind == Kind::Archive && self.is_variant
+    }
+
+    /// Whether the shards declare `merge = true` instead of ranges of ids.
+    pub fn is_merged(&self) -> bool {
+        self.kind == Kind::Shards && self.is_variant
+    }
+
+    /// Whether the target starts from an outdated backup.
+    pub fn is_seeded(&self) -> bool {
+        self.kind == Kind::Plain && self.is_variant
+    }
+
+    /// Whether the jobs must delete the rows that only the target has (docs/algorithms/resync.md#ownership).
+    pub fn owns_all_rows(&self) -> bool {
+        self.kind != Kind::Archive && !self.is_merged()
+    }
+
+    /// The job replicates the rows whose `v` is not a multiple of this number.
+    pub fn filter_modulus(&self) -> Option<u64> {
+        (self.kind == Kind::Filtered).then_some(3 + self.revision)
+    }
+
+    /// The replicated columns; `None` for all.
+    pub fn columns(&self, table: Table) -> Option<[&'static str; 4]> {
+        (self.kind == Kind::Filtered && self.is_variant && table == Table::Items).then_some(["id", "v", "at", "u"])
+    }
+
+    pub fn job_file(&self, job: Job, sites: &Sites) -> String {
+        let endpoint = |site, user| {
+            let server = sites.server(site);
+            format!(
+                "host = \"127.0.0.1\"\nport = {}\n{}",
+                server.port,
+                accounts::login(server, user)
+            )
+        };
+        let start = if job.target == Site::A { "now" } else { "snapshot" };
+        let mut text = format!(
+            "name = \"{}\"\n[source]\n{}start = \"{start}\"\nsnapshot = {{ chunk_rows = {} }}\n[sink]\n{}meta_schema = \"{}\"\n{}",
+            job.name,
+            endpoint(job.source, accounts::SOURCE),
+            10 + self.revision,
+            endpoint(job.target, accounts::TARGET),
+            self.meta_schema(),
+            self.sink_settings(job),
+        );
+        for table in self.tables() {
+            if let Some(modulus) = self.filter_modulus() {
+                text += &self.rule(job);
+                writeln!(text, "table = \"{}\"\nwhere = \"v % {modulus} <> 0\"", table.name()).unwrap();
+            }
+            if let Some(columns) = self.columns(*table) {
+                writeln!(text, "columns = {columns:?}").unwrap();
+            }
+        }
+        text + &self.rule(job)
+    }
+
+    fn sink_settings(&self, job: Job) -> String {
+        match self.kind {
+            Kind::Pair => {
+                let reverse = if job.source == Site::A { "b-to-a" } else { "a-to-b" };
+                format!("loop = \"guard\"\nreverse_job = \"{reverse}\"\n")
+            }
+            _ if self.is_seeded() => "existing_table = \"sync\"\n".into(),
+            _ if self.skips_truncate() => "on_ddl = { truncate = \"skip\" }\n".into(),
+            _ if self.skips_deletes() => "[filter]\nskip = [\"dml.delete\"]\n".into(),
+            _ => String::new(),
+        }
+    }
+
+    fn rule(&self, job: Job) -> String {
+        let mut text = format!("[[tables]]\nschema = \"{}\"\n", self.schema);
+        if self.is_renamed {
+            writeln!(text, "to = {{ schema = \"{}\" }}", self.schema(job.target)).unwrap();
+        }
+        if self.is_merged() {
+            text += "merge = true\n";
+        } else if self.kind == Kind::Shards {
+            let operator = if job.source == Site::A { "<" } else { ">=" };
+            writeln!(text, "where = \"id {operator} {}\"", Site::B.first_id()).unwrap();
+        }
+        text
+    }
+}
