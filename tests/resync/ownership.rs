@@ -82,6 +82,35 @@ fn shard_deletes_only_rows_in_its_own_range() {
     cluster.cli(&["submit", &cluster.file(), "--update"]);
     resync(&cluster, &cluster.job.name, &[]);
     cluster.await_rows(servers().target, "1a,11x,12x");
+    cluster.on_source(&["TRUNCATE {}.low"]);
+    cluster.await_state("failed");
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.await_rows(servers().target, "11x,12x");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn rows_saved_by_skipping_one_truncate_are_left() {
+    let cluster = TestCluster::builder("resyncsaved")
+        .tables(&["t"])
+        .private_source(&[])
+        .one_peer()
+        .start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_rows(servers().target, "1a");
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    let gtid = format!("{}:1", cluster.source_text("SELECT UUID()"));
+    cluster.on_source(&[
+        &format!("SET gtid_next = '{gtid}'"),
+        "TRUNCATE {}.t",
+        "SET gtid_next = AUTOMATIC",
+    ]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.cli(&["skip", &cluster.job.name, &gtid, "--reason", "a mistake"]);
+    cluster.job_command("resume");
+    cluster.await_rows(servers().target, "1a,2b");
+    assert_eq!(counts(&resync(&cluster, &cluster.job.name, &[]), "t"), [0, 0, 1]);
+    cluster.await_rows(servers().target, "1a,2b");
 }
 
 #[test]

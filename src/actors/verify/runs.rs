@@ -231,9 +231,10 @@ impl Verifications {
             return Err(not_running(&job.name));
         }
         if tables.is_empty() {
-            let found = "the job has no tables yet".into();
+            let found = "the target has no record of the job's tables".into();
             let fix = format!(
-                "check the names in `peer show {}`, or wait until the job has started",
+                "check the names in `peer show {}`, or wait until the job has started. If the target has lost the job's progress, \
+                 nothing can be compared before a resynchronization, so back up the target tables first",
                 job.name
             )
             .into();

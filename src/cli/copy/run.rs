@@ -358,8 +358,8 @@ fn is_current(status: &StatusView) -> bool {
 /// Adds the equivalent command-line flag to a fix that refers to a key of the job file.
 fn with_flags(mut error: CommandError) -> CommandError {
     if error.faults.0.iter().any(|fault| fault.code == ErrorCode::TargetTable) {
-        let fix = "to replace the tables on the target, add --existing-table drop; to keep their definitions and replace only \
-            the rows, add --existing-table truncate";
+        let fix = "to send only the rows that differ, add --existing-table sync; to replace the tables on the target, add \
+            --existing-table drop; to keep their definitions and replace only the rows, add --existing-table truncate";
         error.faults.push(Fault::new(
             ErrorCode::CopyFailed,
             "the target already has some of the tables",
@@ -377,7 +377,7 @@ fn not_equal(spec: &JobSpec) -> CommandError {
     } else {
         "correct the differences above and run the command again, or make sure that nothing else writes to the target"
     };
-    let fix = format!("{cause} and copy again with --restart --existing-table drop");
+    let fix = format!("{cause} and run it with --restart --existing-table sync");
     CommandError::failed(Fault::new(
         ErrorCode::CopyFailed,
         "comparison",

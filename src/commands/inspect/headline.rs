@@ -91,7 +91,7 @@ fn situation(view: &StatusView, now: &str) -> (String, Option<String>) {
 
 fn purge_warning(time_left_ms: u64) -> String {
     match time_left_ms {
-        0 => "The source has purged binary logs that the job needs, so the tables must be copied again.".to_owned(),
+        0 => "The source has purged binary logs that the job needs, so it can continue only after `peer resync`.".to_owned(),
         ms => format!(
             "In {}, the source may purge binary logs that the job needs. Let the job catch up, keep the binary logs longer, or \
              give the job a larger relay log (`relay`).",

@@ -111,7 +111,7 @@ fn read_tables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TableNa
 impl PeerCommand for Resync {
     type Answer = SubmitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resync").json().lenient()];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resync").json()];
 
     fn access(&self) -> Access<'_> {
         Access::write(Role::Operator, AccessScope::Job(&self.job))

@@ -160,6 +160,17 @@ pub fn edit(
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
+/// The errors that do not lie in the binary log, so that a job can apply the rest of that log during a resynchronization.
+const KEEPS_POSITION: [ErrorCode; 7] = [
+    ErrorCode::RowConflict,
+    ErrorCode::StatementRefused,
+    ErrorCode::UnknownSchema,
+    ErrorCode::LoginRefused,
+    ErrorCode::MissingPrivilege,
+    ErrorCode::DatabaseTlsFailed,
+    ErrorCode::UnprovenServer,
+];
+
 /// Requests a resync of `tables`, or of all tables if there are none, by writing a new version. Also restarts a job that has failed or
 /// completed. Fails while concurrent versions differ in what they replicate.
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
@@ -173,11 +184,7 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
-        // These errors concern the target's rows, so the job can apply the rest of the log once it tolerates stale rows.
-        if !causes
-            .iter()
-            .all(|code| matches!(code, ErrorCode::RowConflict | ErrorCode::StatementRefused))
-        {
+        if !causes.iter().all(|code| KEEPS_POSITION.contains(code)) {
             requests.push((NEW_POSITION.into(), version));
         }
         if causes.contains(&ErrorCode::ProgressLost) {

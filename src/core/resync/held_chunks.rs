@@ -9,7 +9,7 @@ use crate::core::copy::row_bag::split_chunks;
 use crate::core::resync::row_hasher::{RowHasher, bucket_of};
 use crate::core::row::cascade::CascadeGraph;
 use crate::core::row::change::{Change, Key, Row};
-use crate::core::row::image::{PartialRow, is_set};
+use crate::core::row::image::{PartialRow, bitmap, is_set};
 use crate::core::row::layout::RowError;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::progress::CopyRow;
@@ -27,6 +27,9 @@ pub const HELD_CHUNKS_MAX: usize = 32;
 
 /// Bytes by which changes may enlarge a held chunk. Beyond that, its rows are dropped, and it is read again if it differs.
 const GROWTH_BYTES_MAX: u64 = 1 << 20;
+
+/// After this many consecutive rewinds, the next chunk is sent whole, so that frequent changes cannot starve a table.
+const REWINDS_MAX: u32 = 2;
 
 /// Memory for one element of `HeldChunk::inserted`.
 const IDENTITY_BYTES: u64 = 16;
@@ -46,7 +49,7 @@ pub enum ResyncAction {
 enum OnTarget {
     Present,
     Unknown,
-    Needed,
+    Wanted,
 }
 
 #[derive(Debug)]
@@ -83,6 +86,10 @@ struct HeldChunk {
 impl HeldChunk {
     fn mark_outdated(&mut self) {
         self.is_outdated = true;
+        self.drop_rows();
+    }
+
+    fn drop_rows(&mut self) {
         self.rows = HashMap::new();
         self.inserted = HashSet::new();
         self.bytes = 0;
@@ -114,7 +121,7 @@ impl HeldChunk {
         }
         let state = match self.phase {
             Phase::Summarized => OnTarget::Unknown,
-            _ if has_key => OnTarget::Needed,
+            _ if has_key => OnTarget::Wanted,
             _ => OnTarget::Present,
         };
         self.put(identity, row.detached(), state);
@@ -122,7 +129,8 @@ impl HeldChunk {
 
     fn put(&mut self, identity: u64, row: Row, state: OnTarget) {
         self.bytes += row.memory_bytes();
-        self.rows.entry(identity).or_default().push(HeldRow { row, state });
+        let rows = self.rows.entry(identity).or_insert_with(|| Vec::with_capacity(1));
+        rows.push(HeldRow { row, state });
     }
 
     fn listing(&mut self, differing: &[u8], hasher: &RowHasher) -> Result<Vec<RowHash>, RowError> {
@@ -147,7 +155,7 @@ impl HeldChunk {
         for (_, identity) in identities.iter().enumerate().filter(|(at, _)| is_set(marked, *at)) {
             let mut rows = self.rows.get_mut(identity).into_iter().flatten();
             if let Some(held) = rows.find(|held| held.state == OnTarget::Unknown) {
-                held.state = OnTarget::Needed;
+                held.state = OnTarget::Wanted;
             }
         }
     }
@@ -157,7 +165,7 @@ impl HeldChunk {
             .rows
             .into_values()
             .flatten()
-            .filter(|held| held.state == OnTarget::Needed);
+            .filter(|held| held.state == OnTarget::Wanted);
         let wanted = wanted.map(|held| held.row.detached());
         let pieces: Vec<Vec<Row>> = if has_key {
             vec![wanted.collect()]
@@ -184,6 +192,9 @@ struct HeldTable {
     chunks: VecDeque<HeldChunk>,
     /// The rows of a keyless table whose last piece has not arrived yet.
     pieces: Vec<Row>,
+    /// The rewinds since a chunk was last completed.
+    rewinds: u32,
+    is_unfinished: bool,
 }
 
 impl HeldTable {
@@ -268,8 +279,11 @@ impl HeldTable {
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.phase == Phase::Compared) {
             if chunk.is_outdated {
                 self.chunks.clear();
+                self.rewinds += 1;
                 actions.push(ResyncAction::Rewind(id, chunk.chunk.low));
             } else {
+                self.rewinds = 0;
+                self.is_unfinished = chunk.chunk.high.is_some();
                 actions.extend(chunk.into_steps(self.hasher.has_key()));
                 actions.push(ResyncAction::Complete(id));
             }
@@ -282,8 +296,7 @@ impl HeldTable {
 #[derive(Debug, Default)]
 pub struct HeldChunks {
     tables: BTreeMap<SchemaId, HeldTable>,
-    unfinished: HashSet<SchemaId>,
-    family: CascadeGraph,
+    cascades: CascadeGraph,
     salt: u64,
     next_id: u64,
 }
@@ -292,28 +305,25 @@ impl HeldChunks {
     /// `copy` says which tables are resynchronized. `salt` must be random, because it also distinguishes the answers for this stream
     /// from late answers for an earlier one.
     pub fn new(schemas: &[TableSchema], copy: &[CopyRow], salt: u64) -> Self {
-        if !copy.iter().any(CopyRow::is_resyncing) {
+        // A cascade can restart a finished table as long as any table is unfinished.
+        if copy.iter().all(|row| row.is_done) || !copy.iter().any(CopyRow::is_compared) {
             return Self::default();
         }
-        let names: HashSet<_> = copy.iter().filter(|row| row.is_compared()).map(|row| &row.table).collect();
+        let compared = copy.iter().filter(|row| row.is_compared());
+        let rows: HashMap<_, _> = compared.map(|row| (&row.table, row)).collect();
         let held = |(id, table): (SchemaId, &TableSchema)| {
             let table = HeldTable {
+                is_unfinished: !rows.get(&table.name)?.is_done,
                 hasher: RowHasher::new(&table.on_target(), salt),
                 chunks: VecDeque::new(),
                 pieces: Vec::new(),
+                rewinds: 0,
             };
-            (id, table)
+            Some((id, table))
         };
-        let tables = (0..).map(SchemaId).zip(schemas);
-        let unfinished: HashSet<_> = copy.iter().filter(|row| row.is_resyncing()).map(|row| &row.table).collect();
         Self {
-            unfinished: (tables
-                .clone()
-                .filter(|(_, table)| unfinished.contains(&table.name))
-                .map(|(id, _)| id))
-            .collect(),
-            tables: tables.filter(|(_, table)| names.contains(&table.name)).map(held).collect(),
-            family: CascadeGraph::new(schemas),
+            tables: (0..).map(SchemaId).zip(schemas).filter_map(held).collect(),
+            cascades: CascadeGraph::new(schemas),
             salt,
             next_id: salt,
         }
@@ -326,7 +336,7 @@ impl HeldChunks {
 
     /// Whether a table has yet to be compared completely.
     pub fn is_active(&self) -> bool {
-        !self.unfinished.is_empty()
+        self.tables.values().any(|table| table.is_unfinished)
     }
 
     /// Whether no further chunk should be read for now.
@@ -335,17 +345,18 @@ impl HeldChunks {
         chunks().count() >= HELD_CHUNKS_MAX || chunks().map(|chunk| chunk.bytes).sum::<u64>() >= HELD_BYTES_MAX
     }
 
-    /// Takes a chunk of a table that `is_compared`. Returns its summary, or `None` if more pieces of a keyless table follow.
+    /// Takes a chunk of a table that `is_compared`. Normally returns its summary, and nothing if more pieces of a keyless
+    /// table follow.
     ///
     /// # Errors
     /// A row does not match its table's layout.
-    pub fn hold(&mut self, chunk: Chunk) -> Result<Option<ResyncAction>, RowError> {
+    pub fn hold(&mut self, chunk: Chunk) -> Result<Vec<ResyncAction>, RowError> {
         let Some(table) = self.tables.get_mut(&chunk.table) else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
         table.pieces.extend(chunk.rows);
         if !table.hasher.has_key() && !chunk.is_last {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let rows = std::mem::take(&mut table.pieces);
         self.next_id = self.next_id.wrapping_add(1);
@@ -374,9 +385,19 @@ impl HeldChunks {
             held.put(hash.identity, row, OnTarget::Unknown);
         }
         held.bytes_max = held.bytes + held.bytes / 2 + GROWTH_BYTES_MAX;
-        let summary = ResyncAction::Send(held.chunk.clone(), StepContent::Summary(sums));
+        let content = if table.rewinds >= REWINDS_MAX && table.hasher.has_key() && table.chunks.is_empty() {
+            let differing = bitmap(sums.len(), |_| true);
+            let rows = held.listing(&differing, &table.hasher)?;
+            held.rows.values_mut().flatten().for_each(|row| row.state = OnTarget::Wanted);
+            held.phase = Phase::Compared;
+            StepContent::Listing { differing, rows }
+        } else {
+            StepContent::Summary(sums)
+        };
+        let mut actions = vec![ResyncAction::Send(held.chunk.clone(), content)];
         table.chunks.push_back(held);
-        Ok(Some(summary))
+        actions.extend(table.take_due(chunk.table));
+        Ok(actions)
     }
 
     /// Applies changes of the stream to the held rows. May replace the partial images of a change with full ones.
@@ -394,7 +415,7 @@ impl HeldChunks {
                 oversized.for_each(HeldChunk::mark_outdated);
             }
             if matches!(change, Change::Cascade(_)) {
-                for child in self.family.children(change.table()) {
+                for child in self.cascades.children(change.table()) {
                     let chunks = self.tables.get_mut(&child).into_iter().flat_map(|table| &mut table.chunks);
                     chunks.for_each(HeldChunk::mark_outdated);
                 }
@@ -406,7 +427,7 @@ impl HeldChunks {
     /// Drops the chunks of a table whose resynchronization begins again.
     pub fn reset(&mut self, id: SchemaId) {
         if let Some(table) = self.tables.get_mut(&id) {
-            self.unfinished.insert(id);
+            table.is_unfinished = true;
             table.chunks.clear();
         }
     }
@@ -423,8 +444,8 @@ impl HeldChunks {
             match std::mem::replace(&mut held.phase, Phase::Compared) {
                 // Equal rows stay equal, even through changes whose result is unknown here.
                 Phase::Summarized if answer.marked.iter().all(|bits| *bits == 0) => {
-                    held.mark_outdated();
                     held.is_outdated = false;
+                    held.drop_rows();
                 }
                 Phase::Summarized if !held.is_outdated => {
                     let rows = held.listing(&answer.marked, &table.hasher)?;
@@ -435,13 +456,7 @@ impl HeldChunks {
                 Phase::Listed(identities) => held.mark_wanted(&identities, &answer.marked),
                 Phase::Summarized | Phase::Compared => {}
             }
-            let actions = table.take_due(*id);
-            let is_last =
-                |action: &ResyncAction| matches!(action, ResyncAction::Send(_, StepContent::Rows { is_last: true, .. }));
-            if actions.iter().any(is_last) {
-                self.unfinished.remove(id);
-            }
-            return Ok(actions);
+            return Ok(table.take_due(*id));
         }
         Ok(Vec::new())
     }

@@ -168,8 +168,8 @@ impl Simulation {
             rows: rows.map(|row| self.row(*row)).collect(),
             is_last: keys.end == KEYS,
         };
-        let summary = self.held.hold(chunk).unwrap().unwrap();
-        self.carry_out(summary);
+        let actions = self.held.hold(chunk).unwrap();
+        actions.into_iter().for_each(|action| self.carry_out(action));
     }
 
     fn carry_out(&mut self, action: ResyncAction) {
@@ -247,6 +247,18 @@ fn any_event() -> impl Strategy<Value = Event> {
         Just(Event::CloseChunk),
         Just(Event::DeliverAnswer),
     ]
+}
+
+#[test]
+fn chunk_that_is_always_outdated_is_sent_at_the_third_attempt() {
+    let mut simulation = Simulation::new(true, vec![[0, 1, 1], [8, 0, 0]], Vec::new());
+    for key in 9..KEYS {
+        assert!(simulation.target.is_empty());
+        for event in [Event::CloseChunk, Event::Update(1, [key, 0], true), Event::DeliverAnswer] {
+            simulation.handle(event);
+        }
+    }
+    assert_eq!(simulation.target, [[0, 1, 1]]);
 }
 
 proptest! {

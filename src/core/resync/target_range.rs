@@ -38,22 +38,24 @@ pub(crate) struct ListingMatch<'a> {
     buckets: u32,
     differing: &'a [u8],
     rows: &'a [RowHash],
-    /// For each identity, the indexes in `rows` that no row of the target has claimed yet.
-    unclaimed: HashMap<u64, Vec<usize>>,
+    /// For each identity, the last index in `rows` that no row of the target has claimed yet.
+    unclaimed: HashMap<u64, Option<u32>>,
+    /// For each row, the previous one with the same identity.
+    previous: Vec<Option<u32>>,
     is_equal: Vec<bool>,
 }
 
 impl<'a> ListingMatch<'a> {
     pub(crate) fn new(buckets: u32, differing: &'a [u8], rows: &'a [RowHash]) -> Self {
-        let mut unclaimed: HashMap<u64, Vec<usize>> = HashMap::new();
-        for (at, row) in rows.iter().enumerate() {
-            unclaimed.entry(row.identity).or_default().push(at);
-        }
+        let mut unclaimed = HashMap::with_capacity(rows.len());
+        let link = |(at, row): (u32, &RowHash)| unclaimed.insert(row.identity, Some(at)).flatten();
+        let previous = (0..).zip(rows).map(link).collect();
         Self {
             buckets,
             differing,
             rows,
             unclaimed,
+            previous,
             is_equal: vec![false; rows.len()],
         }
     }
@@ -63,9 +65,11 @@ impl<'a> ListingMatch<'a> {
         if !is_set(self.differing, bucket_of(row.identity, self.buckets)) {
             return false;
         }
-        let Some(at) = self.unclaimed.get_mut(&row.identity).and_then(Vec::pop) else {
+        let Some(&Some(at)) = self.unclaimed.get(&row.identity) else {
             return true;
         };
+        let at = at as usize;
+        self.unclaimed.insert(row.identity, self.previous[at]);
         self.is_equal[at] = self.rows[at].digest == row.digest;
         false
     }

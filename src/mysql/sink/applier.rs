@@ -135,7 +135,7 @@ impl<'a> Applier<'a> {
             let is_last = matches!(arrived.item, Item::Scope(_));
             let is_start = matches!(arrived.item, Item::Start { .. });
             self.apply(arrived, &mut items, stop).await?;
-            if is_start && self.differs_from_start() || self.target.conflict_state().stale().is_void() {
+            if is_start && self.differs_from_start() || self.target.conflict_state().stale().is_invalidated() {
                 self.complete_all().await?;
                 return Ok(StreamEnd::SchemaChanged);
             }
@@ -317,7 +317,7 @@ impl<'a> Applier<'a> {
     }
 
     async fn resync(&mut self, step: &ResyncStep) -> Result<(), FlowError> {
-        if self.target.conflict_state().stale().is_void() {
+        if self.target.conflict_state().stale().is_invalidated() {
             return Ok(());
         }
         self.commit_empty().await?;
@@ -716,7 +716,6 @@ impl<'a> Applier<'a> {
         {
             self.grouper.set_table(id, table.on_target().into_owned());
         }
-        self.target.conflict_state().forget_tables();
         self.target.table_manager().refresh_tables(changed).await?;
         self.accept_minimal_images();
         Ok(())
@@ -754,6 +753,7 @@ impl<'a> Applier<'a> {
         };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
         self.target.clear_tables(stop).await?;
+        self.target.conflict_state().forget_tables();
         self.refresh_tables(&tables.changed().map(|(at, _)| at).collect::<Vec<_>>())
             .await?;
         self.report.meter().set_activity(None);

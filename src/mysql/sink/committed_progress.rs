@@ -145,10 +145,15 @@ impl CommittedProgress {
         Ok(next)
     }
 
-    /// Returns the table that is being resynchronized into the target table of `id`, if any. With shards, it may be another table.
+    /// Returns the table that is being resynchronized into the target table of `id`, if any. That is `id` itself if possible, or else another
+    /// shard.
     pub(crate) fn resyncing(&self, id: SchemaId) -> Option<SchemaId> {
-        let target = self.table(id).ok()?.target_name();
+        let own = self.table(id).ok()?;
         let rows = self.progress.copy.iter().filter(|row| row.is_resyncing());
+        if rows.clone().any(|row| row.table == own.name) {
+            return Some(id);
+        }
+        let target = own.target_name();
         let mut tables = rows.filter_map(|row| self.named(&row.table).ok());
         let (at, _) = tables.find(|(_, table)| table.target_name() == target)?;
         Some(SchemaId(u32::try_from(at).ok()?))

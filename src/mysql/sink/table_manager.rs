@@ -16,22 +16,11 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
-use crate::mysql::sink::resync::preparation;
+use crate::mysql::sink::resync::preparation::{self, PreparedTable};
 use crate::mysql::sink::rows::apply_session::{GroupFailure, STRICT};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
-
-/// A table of the target before its copy.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PreparedTable {
-    /// The table was just created, and will be copied.
-    pub is_new: bool,
-    /// How existing rows are handled.
-    pub old_rows: ExistingRowsAction,
-    /// Unique keys must be added after a resynchronization.
-    pub lacks_indexes: bool,
-}
 
 /// Borrowed from `Target` for one operation. Operations that write require that nothing is in flight.
 #[derive(Debug)]
@@ -205,7 +194,7 @@ impl<'a> TableManager<'a> {
         if prepared.old_rows != ExistingRowsAction::Compared {
             return Ok(prepared);
         }
-        source.state.keeps_rows = self.tables.keeps_rows(true, true);
+        source.state.keeps_rows = self.tables.skips_truncate() || existing == ExistingTable::Merge;
         self.prepare_resync(None, source, writers).await
     }
 
@@ -223,13 +212,9 @@ impl<'a> TableManager<'a> {
     ) -> Result<PreparedTable, Error> {
         let mut session = self.committer.owner().connect_for_schema_change().await?;
         let preparing = Box::pin(preparation::prepare(&mut session, known, table, writers));
-        let plan = self.committer.with_heartbeats(preparing).await??;
+        let prepared = self.committer.with_heartbeats(preparing).await??;
         self.committer.owner().close_session(session).await?;
-        Ok(PreparedTable {
-            is_new: false,
-            old_rows: plan.old_rows,
-            lacks_indexes: plan.lacks_indexes,
-        })
+        Ok(prepared)
     }
 
     /// Resets a table's copy row, so that its copy restarts. A table that has no other rows than those of this copy is emptied in the
@@ -245,7 +230,7 @@ impl<'a> TableManager<'a> {
             is_done: false,
             ..progress.get().copy[at].clone()
         };
-        if matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown) {
+        if writers != OtherWriters::None || progress.table(id)?.keeps_deleted_rows() {
             row.old_rows = ExistingRowsAction::Compared;
         }
         let is_compared = row.is_compared();

@@ -157,10 +157,9 @@ impl TargetTables {
         self.existing_table
     }
 
-    /// Returns `TableState::keeps_rows` for a table that an operator has asked to resynchronize. `has_kept` says whether the table may
-    /// have such rows, and `has_gap` whether the job has not read all of the log since its rows were written.
-    pub(crate) fn keeps_rows(&self, has_kept: bool, has_gap: bool) -> bool {
-        self.skips_truncate && (has_kept || has_gap) || self.existing_table == ExistingTable::Merge && has_kept
+    /// Whether a table may have rows that a skipped `TRUNCATE` has saved, although the job has not seen that statement.
+    pub(crate) fn skips_truncate(&self) -> bool {
+        self.skips_truncate
     }
 
     /// Adopts the settings of a stream.

@@ -65,7 +65,7 @@ impl<'a> DdlResolver<'a> {
         match derived {
             Ok(table) => self.finish(ddl, table),
             Err(reason) => {
-                warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be copied again");
+                warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be resynchronized");
                 let children: Vec<_> = self
                     .tables_with_affected_keys(ddl, &name)
                     .filter(|table| *table != name && self.spec.sink.executes_ddl())

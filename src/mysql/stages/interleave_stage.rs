@@ -352,8 +352,8 @@ impl InterleaveStage {
             }
             let item = match self.apply_to_held(item).await? {
                 Item::Chunk(chunk) if self.args.held.is_compared(chunk.table) => {
-                    let summary = self.args.held.hold(chunk).map_err(bad_row)?;
-                    Box::pin(self.carry_out(summary.into_iter().collect())).await?;
+                    let actions = self.args.held.hold(chunk).map_err(bad_row)?;
+                    Box::pin(self.carry_out(actions)).await?;
                     continue;
                 }
                 // A stale row can be corrected only from a full image.

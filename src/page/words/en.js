@@ -335,7 +335,7 @@ export default {
   'plan.target': 'On the target',
   'plan.rows': 'Rows',
   'plan.comes': 'will be copied',
-  'plan.copied_again': 'will be copied again',
+  'plan.copied_again': 'will be resynchronized',
   'plan.leaves': 'will no longer be replicated',
   'fault.fail': 'Error',
   'fault.warn': 'Warning',

@@ -325,7 +325,7 @@ export default {
   'plan.target': '目标端',
   'plan.rows': '行数',
   'plan.comes': '将全量复制',
-  'plan.copied_again': '将重新全量复制',
+  'plan.copied_again': '将重新同步',
   'plan.leaves': '将不再同步',
   'fault.fail': '错误',
   'fault.warn': '警告',

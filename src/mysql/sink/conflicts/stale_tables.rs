@@ -123,7 +123,7 @@ fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> 
 #[derive(Debug, Default)]
 pub(crate) struct StaleTables {
     tables: HashMap<SchemaId, StaleTable>,
-    is_void: bool,
+    is_invalidated: bool,
     /// The table whose unique keys must be relaxed before the next stream.
     blocked: Option<(SchemaId, Vec<Index>)>,
 }
@@ -154,11 +154,11 @@ impl StaleTables {
 
     /// Records that a row was deleted from a range that has been summarized.
     pub(crate) fn invalidate(&mut self) {
-        self.is_void = true;
+        self.is_invalidated = true;
     }
 
     /// Whether the comparisons in progress may be wrong, so that the sink must subscribe again.
-    pub(crate) fn is_void(&self) -> bool {
-        self.is_void
+    pub(crate) fn is_invalidated(&self) -> bool {
+        self.is_invalidated
     }
 }

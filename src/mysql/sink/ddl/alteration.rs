@@ -56,7 +56,7 @@ pub(super) struct Alteration {
     pub table: TableSchema,
     /// `None` if the target's table stays as it is.
     pub change: Option<TargetChange>,
-    /// Set if the table is copied again afterwards.
+    /// Set if the table is resynchronized or replaced afterwards.
     pub copy: Option<ExistingRowsAction>,
     /// Whether new unique keys were left out of `change`, because stale rows may violate them.
     pub defers_indexes: bool,
@@ -194,7 +194,7 @@ pub(super) async fn plan(
         replaced.or(overwritten)
     } else {
         if before.keeps_deleted_rows() {
-            require_mergeable(at, step, before, &plan.table)?;
+            require_same_rows(at, step, before, &plan.table)?;
         }
         plan.copy = Some(ExistingRowsAction::Compared);
         overwritten.or_else(|| discarded_by_resync(at, before).map(str::to_owned))
@@ -285,7 +285,7 @@ fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSch
 }
 
 /// A tool can omit rows for reasons that the log does not show, so the row count of its table must equal that of the target table.
-/// Returns the reason for copying the table again if the counts differ or cannot be compared.
+/// Returns the reason for resynchronizing the table if the counts differ or cannot be compared.
 async fn row_count_doubt(
     session: &mut Session,
     at: &DdlContext,
@@ -338,9 +338,9 @@ async fn other_shards(
         .collect())
 }
 
-/// Fails unless a new copy can be merged into a table that keeps deleted rows. The keys must still identify the same rows, and no
+/// Fails unless a table that keeps deleted rows can be resynchronized. The keys must still identify the same rows, and no
 /// retained value may be dropped.
-fn require_mergeable(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema) -> Result<(), Error> {
+fn require_same_rows(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema) -> Result<(), Error> {
     let counter = |table: &TableSchema| {
         table
             .definition
@@ -516,7 +516,7 @@ impl TargetChange {
             .filter(|column| self.model().origin(&column.name).is_none())
     }
 
-    /// Returns a reason for copying the table again that lies in the target's table; `None` if there is none.
+    /// Returns a reason for resynchronizing the table that lies in the target's table; `None` if there is none.
     fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
         let volatile = self.new_columns().filter(|_| is_made_by_hand).find(|column| {
             column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))

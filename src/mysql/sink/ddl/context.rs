@@ -79,8 +79,13 @@ impl DdlContext {
     /// Fails if the target table also contains rows from other writers. Such a table must not be dropped, emptied, renamed or
     /// reloaded.
     pub(super) async fn require_sole_writer(&self, session: &mut Session, table: &TableSchema) -> Result<(), Error> {
-        let tables: Vec<TableSchema> = self.outcome.tables().cloned().collect();
-        let other = shared::other_owner(session, &self.meta, &self.job, &tables, table).await?;
+        let others = self.other_writers(session, &table.name, table.target_name()).await?;
+        let other = match (others.first(), shared::classify(table, &others, false)) {
+            (Some(other), _) => Some(format!("{} is written", other.who)),
+            (None, OtherWriters::Unknown) => Some("data from another writer (the job has merge = true) is written".into()),
+            (None, OtherWriters::DisjointShards) => Some("a table that has left its job was written".into()),
+            (None, OtherWriters::None | OtherWriters::TargetSite) => None,
+        };
         // In two-way replication, a filtered table counts as shared, because the target's own site writes the rows outside the
         // filter.
         if self.has_loop_guard && (other.is_some() || table.map.as_ref().is_some_and(|map| map.filter.is_some())) {
@@ -221,7 +226,7 @@ impl DdlContext {
                 "`{}`, while {target} keeps rows that the source has deleted, and {reason}",
                 self.ddl.excerpt()
             ),
-            expected: "a new copy that can be merged by key with the rows that the target has kept".into(),
+            expected: "a table whose keys still identify the rows that the target has kept".into(),
             fix:
                 "copy the rows that the target has kept to a backup table. Then remove the original table from the job, drop it \
                 on the target, and add it to the job again"

@@ -102,7 +102,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let known = known.filter(|known| known.target_name() == by.table.target_name());
         by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
-        by.table.state.keeps_rows = registry.keeps_rows(by.table.state.keeps_rows, is_restart);
+        by.table.state.keeps_rows |= is_restart && registry.skips_truncate();
         let exists = known.is_some() && table_exists(committer.owner().control(), by.table.target_name()).await?;
         let mut manager = TableManager::new(committer, registry);
         let prepared = if exists {

@@ -361,11 +361,7 @@ impl Steps<'_> {
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
             if table.keeps_deleted_rows() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
-                return Err(self.at.archive_risk_error(
-                    table,
-                    "the source table no longer exists, so there is no new copy to merge with these \
-                        rows",
-                ));
+                return Err(self.at.archive_risk_error(table, "the source table no longer exists"));
             }
             let target = table.target_name().clone();
             self.at.protected.check_writable(&target).map_err(Error::unsuitable)?;
@@ -385,11 +381,10 @@ impl Steps<'_> {
 
     async fn truncate(&mut self, name: &TableName) -> Result<(), Error> {
         self.at.outcome.invalidate_ghosts(name);
-        let table = self.at.known(name)?;
+        let mut table = self.at.known(name)?.clone();
+        table.state.keeps_rows = !self.applies() && (table.state.keeps_rows || self.at.mode == DdlMode::Skip);
+        self.at.outcome.put(table.clone());
         if !self.applies() {
-            let mut table = table.clone();
-            table.state.keeps_rows |= self.at.mode == DdlMode::Skip;
-            self.at.outcome.put(table);
             return Ok(());
         }
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
+use tracing::warn;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::resync::ownership::OwnedRows;
@@ -16,7 +17,7 @@ use crate::core::resync::target_range::{ListingMatch, SummaryMatch};
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::stream::progress::CopyRow;
-use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncCounts, ResyncStep, RowHash, StepContent};
+use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncStep, RowHash, StepContent};
 use crate::mysql::canonical;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -42,8 +43,8 @@ pub(crate) struct Comparer {
     endpoint: DatabaseSpec,
     /// `None` while no table is being resynchronized.
     reader: Option<ChunkReader>,
-    /// The surplus rows of the chunks that have been listed but not written yet.
-    counts: HashMap<u64, ResyncCounts>,
+    /// The number of surplus rows that were left, for each chunk that has been listed but not written yet.
+    left_rows: HashMap<u64, u64>,
 }
 
 /// The state of reading a range, which is rolled back if a query has to be repeated.
@@ -54,7 +55,7 @@ struct Page<T> {
     last: Option<Row>,
     rows: usize,
     /// Whether the page ended early, because the visitor could take no more rows.
-    is_cut: bool,
+    ended_early: bool,
 }
 
 /// A listing, and the surplus rows found for it.
@@ -71,7 +72,7 @@ impl Comparer {
         Self {
             endpoint,
             reader: None,
-            counts: HashMap::new(),
+            left_rows: HashMap::new(),
         }
     }
 
@@ -92,16 +93,20 @@ impl Comparer {
             }
             StepContent::Rows { rows, compared, is_last } => {
                 let changes = self.changes_for(chunk, rows, &stale, target).await?;
-                let mut counts = self.counts.remove(&chunk.id).unwrap_or_default();
-                counts.written = changes.iter().filter(|change| change.images().1.is_some()).count() as u64;
+                let left = self.left_rows.remove(&chunk.id).unwrap_or_default();
                 let advance = |row: &mut CopyRow| {
                     row.cursor = chunk.high.clone().or(row.cursor.take());
                     row.rows += compared;
                     row.is_done = *is_last;
-                    row.resync.add(counts);
+                    row.resync.written += changes.iter().filter(|change| change.images().1.is_some()).count() as u64;
+                    row.resync.left += left;
                 };
                 target.resolver().write_compared(step, &changes, advance).await?;
                 if *is_last {
+                    if !stale.is_ordered {
+                        warn!(table = %stale.table.name, "the servers may sort the key differently, so rows that only the target has \
+                                                         were neither deleted nor counted; `peer verify` lists them");
+                    }
                     self.reader = None;
                 }
                 return Ok(None);
@@ -159,7 +164,6 @@ impl Comparer {
         };
         // A keyless table has no pages, and is read again from the start after each batch of deletes.
         let unread = stale.table.key.is_none().then(|| found.clone());
-        let mut deleted = 0;
         let mut low = Some(chunk.low.clone());
         while let Some(from) = low {
             (found, low) = self.read_page(chunk, from, stale, target, found, visit).await?;
@@ -169,19 +173,16 @@ impl Comparer {
             target.resolver().require_no_keyless_change(step).await?;
             if !deletes.is_empty() {
                 target.resolver().require_ownership(table).await?;
-                target.resolver().write_compared(step, &deletes, |_| ()).await?;
-                deleted += deletes.len() as u64;
+                let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
+                target.resolver().write_compared(step, &deletes, count).await?;
             }
             if let (Some(unread), Some(_)) = (&unread, &low) {
                 found = unread.clone();
             }
         }
-        let counts = ResyncCounts {
-            written: 0,
-            deleted,
-            left: found.left,
-        };
-        self.counts.insert(chunk.id, counts);
+        if found.left > 0 {
+            self.left_rows.insert(chunk.id, found.left);
+        }
         Ok(found.listing.answer())
     }
 
@@ -216,21 +217,21 @@ impl Comparer {
             state,
             last: None,
             rows: 0,
-            is_cut: false,
+            ended_early: false,
         };
         let page = self
             .read(stale, &rest, target, page, |page, row| {
-                page.is_cut = !visit(
+                page.ended_early = !visit(
                     &mut page.state,
                     &row,
                     hasher.hash(&row).expect("the row was built from this layout"),
                 );
                 page.rows += 1;
                 page.last = Some(row);
-                !page.is_cut
+                !page.ended_early
             })
             .await?;
-        let has_more = page.is_cut || table.key.is_some() && page.rows == PAGE_ROWS;
+        let has_more = page.ended_early || table.key.is_some() && page.rows == PAGE_ROWS;
         let next = page.last.filter(|_| has_more).map(|row| key_of(table, hasher.layout(), &row));
         let next = next.transpose().map_err(|error| Error::bad_row(&table.name, error))?;
         Ok((page.state, next))

@@ -18,9 +18,11 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::{counters, create, ddl_session};
 
-/// How a table gets the source's rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ResyncPlan {
+/// A table of the target before its copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PreparedTable {
+    /// The table was just created, and will be copied.
+    pub is_new: bool,
     pub old_rows: ExistingRowsAction,
     /// Whether unique keys must be added after the last chunk.
     pub lacks_indexes: bool,
@@ -35,7 +37,7 @@ pub(crate) async fn prepare(
     known: Option<&TableSchema>,
     table: &mut TableSchema,
     writers: OtherWriters,
-) -> Result<ResyncPlan, Error> {
+) -> Result<PreparedTable, Error> {
     let server = session.flavor().server();
     let name = table.target_name().clone();
     inspect::show_hidden_keys(session).await?;
@@ -75,7 +77,8 @@ pub(crate) async fn prepare(
                 if let Some(next) = wanted.counter {
                     counters::raise(session, &name, next).await?;
                 }
-                return Ok(ResyncPlan {
+                return Ok(PreparedTable {
+                    is_new: false,
                     old_rows: ExistingRowsAction::Compared,
                     lacks_indexes,
                 });
@@ -92,8 +95,8 @@ pub(crate) async fn prepare(
     if !was_staged {
         table.state.foreign_indexes = ownership.foreign_indexes;
     }
-    Ok(ResyncPlan {
+    Ok(PreparedTable {
         old_rows: ExistingRowsAction::Dropped,
-        lacks_indexes: false,
+        ..PreparedTable::default()
     })
 }

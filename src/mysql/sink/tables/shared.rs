@@ -6,12 +6,13 @@
 //! job must declare them with `merge = true`.
 
 use crate::core::ids::JobId;
+use crate::core::job::remedy::Remedy;
 use crate::core::redactable::redactable;
 use crate::core::resync::ownership::OtherWriters;
 use crate::core::scope::fan_in::{RowSubset, may_collide};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::mysql::error::Error;
+use crate::mysql::error::{Error, Fix};
 use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -37,24 +38,6 @@ impl SharedTableWriter {
         let is_it = |known: &TableSchema| known.name == self.table.name && fold_case(known.target_name()) == target;
         self.is_foreign || known.iter().any(is_it)
     }
-}
-
-/// Returns another writer that may have rows in the target table; `None` if all rows come from this table. The arguments are
-/// the same as for `others`.
-pub(crate) async fn other_owner(
-    session: &mut Session,
-    meta: &Meta,
-    job: &JobId,
-    tables: &[TableSchema],
-    table: &TableSchema,
-) -> Result<Option<String>, Error> {
-    let others = others(session, meta, job, tables, table).await?;
-    let known = others.into_iter().next().map(|other| format!("{} is written", other.who));
-    Ok(known.or_else(|| {
-        table
-            .is_merged()
-            .then(|| "data from another writer (the job has merge = true) is written".into())
-    }))
 }
 
 /// Returns who else writes to the target table of `table`. `tables` are this job's tables.
@@ -153,7 +136,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
     })
 }
 
-/// Returns the error for a statement that would also affect other writers' rows. `other` is what `other_owner` returned.
+/// Returns the error for a statement that would also affect other writers' rows. `other` names such a writer, with a verb.
 pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
     let target = table.target_name();
     Error::NotReplicable {
@@ -162,13 +145,14 @@ pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) ->
         expected: "a target table with no other writers, because the statement drops, truncates, renames or replaces the whole \
             table"
             .into(),
-        fix: format!(
-            "if possible, delete the rows of {} from {target} manually and skip the statement with on_ddl = {{ {} = \"skip\" }}; \
-             otherwise run `peer resync JOB`",
-            table.name,
-            ddl.kind.as_str()
-        )
-        .into(),
+        fix: Fix::with_remedy(
+            format!(
+                "to keep the rows of {} in {target}, skip the statement with on_ddl = {{ {} = \"skip\" }}",
+                table.name,
+                ddl.kind.as_str()
+            ),
+            Remedy::Resync,
+        ),
     }
 }
 
