@@ -223,11 +223,18 @@ fn p3_restarted_copy_keeps_other_shards_rows() {
     let status = cluster.status();
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
     cluster.peers.peer_mut(&name).kill();
-    let is_complete = cluster.target_number("SELECT COUNT(*) FROM {}.every") == 8011;
-    assert!(!is_complete, "the copy had ended before the kill");
-    await_job(&cluster, "the copy has ended", |status| status["state"] == "streaming");
-    let rows = "SELECT CONCAT(COUNT(*), ' ', SUM(id = 1)) FROM {}.every";
-    assert_eq!(cluster.text(&servers().target, rows), "8011 1");
+    let failed = until("the job stops before rows of others go", LIMIT, || {
+        let status = cluster.peers.any().status(&cluster.job.name).ok()?;
+        assert_ne!(status["state"], "streaming", "the copy had ended before the kill: {status:#}");
+        (status["state"] == "failed").then_some(status)
+    });
+    let text = failed["errors"][0]["text"].to_string();
+    assert!(text.contains("must restart"), "{failed:#}");
+    assert_eq!(
+        cluster.target_number("SELECT COUNT(*) FROM {}.every WHERE id = 1"),
+        1,
+        "nothing is lost"
+    );
 }
 
 #[test]

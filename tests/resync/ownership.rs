@@ -164,3 +164,71 @@ fn pair_keeps_writes_in_transit_and_follows_an_unsafe_change() {
     sites.settle();
     assert_eq!(unique_keys(&sites), 2);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn values_beyond_the_source_type_differ_from_all_source_values() {
+    let builder = TestCluster::builder("resyncwide").tables(&["t"]);
+    let cluster = builder.columns("id INT PRIMARY KEY, v VARCHAR(20), n INT").one_peer().start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (5, 'e', 5), (6, 'f', 6), (7, 'g', 7)"]);
+    cluster.await_rows(servers().target, "5e,6f,7g");
+    cluster.on_target(&[
+        "ALTER TABLE {}.t MODIFY id BIGINT, MODIFY v TEXT, MODIFY n BIGINT",
+        "UPDATE {}.t SET n = n + (1 << 32) WHERE id = 6",
+        "UPDATE {}.t SET v = REPEAT('x', 300) WHERE id = 7",
+        "INSERT INTO {}.t VALUES (5 + (1 << 32), 'x', 9)",
+    ]);
+    assert_eq!(counts(&resync(&cluster, &cluster.job.name, &[]), "t"), [2, 1, 0]);
+    cluster.await_rows(servers().target, "5e,6f,7g");
+    assert_eq!(cluster.target_number("SELECT SUM(n) FROM {}.t"), 18);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn keys_that_collide_only_on_the_target_are_a_conflict() {
+    let mut cluster = TestCluster::builder("resyncfolded").one_peer().build();
+    cluster.job.sink = "existing_table = \"sync\"\n".into();
+    cluster.on_source(&[
+        "CREATE TABLE {}.t (id CHAR(1) COLLATE utf8mb4_bin PRIMARY KEY)",
+        "INSERT INTO {}.t VALUES ('a'), ('A')",
+    ]);
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        "CREATE TABLE {}.t (id CHAR(1) COLLATE utf8mb4_general_ci PRIMARY KEY, note INT)",
+    ]);
+    cluster.submit_tables(&["t"]);
+    cluster.await_failure("PEER1314");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn seeded_shard_keeps_the_rows_outside_its_key_range() {
+    let mut cluster = TestCluster::builder("resyncseeded").one_peer().build();
+    cluster.job.sink = "existing_table = \"sync\"\n".into();
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"id < 10\"\n");
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)";
+    cluster.on_source(&[create, "INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        create,
+        "INSERT INTO {}.t VALUES (2, 'x'), (11, 'k')",
+    ]);
+    cluster.start_job();
+    cluster.await_rows(servers().target, "1a,11k");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn target_only_column_is_not_overwritten_by_a_new_source_column() {
+    let cluster = TestCluster::builder("resyncclaimed").tables(&["t"]).one_peer().start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_rows(servers().target, "1a");
+    cluster.on_target(&["ALTER TABLE {}.t ADD note INT", "UPDATE {}.t SET note = 7"]);
+    cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t ADD note INT"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    assert!(cluster.await_failure("PEER1315").to_string().contains("rename or drop"));
+    cluster.on_target(&["ALTER TABLE {}.t RENAME COLUMN note TO own"]);
+    cluster.job_command("restart");
+    await_up_to_date(&cluster, &cluster.job.name);
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t WHERE note IS NULL"), 7);
+}

@@ -72,7 +72,9 @@ pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[J
         let others = records.filter(|record| record.is_alive() && record.name != spec.name);
         let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
         let of_target = specs.filter(|other| overlap::has_same_target(&spec, other));
-        of_target.flat_map(|other| overlap::overlaps_with_job(&other, &own)).collect()
+        of_target
+            .flat_map(|other| overlap::overlaps_with_job(&spec, &other, &own))
+            .collect()
     });
     writers.await
 }

@@ -94,9 +94,14 @@ pub enum Certainty {
     Elsewhere,
 }
 
-/// Returns the tables and patterns in another job's spec that map to the same target tables as `own`.
-pub(crate) fn overlaps_with_job(other: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
+/// Returns the tables and patterns in another job's spec that map to the same target tables as `own`, the tables of `spec`.
+pub(crate) fn overlaps_with_job(spec: &JobSpec, other: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
     let mut writers: Vec<OverlappingTable> = own.iter().flat_map(|table| writers_into(other, &table.target)).collect();
+    // A sink does not see the key ranges of another meta schema, and would take that job's rows for its own.
+    let [meta, other_meta] = [spec, other].map(|job| job.sink.as_mysql().map(|sink| sink.meta_schema.as_str()));
+    for writer in writers.iter_mut().filter(|_| meta != other_meta) {
+        writer.rows = RowSubset::default();
+    }
     writers.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     writers.dedup();
     writers
@@ -303,7 +308,7 @@ pub(crate) mod tests {
     fn overlap_finding(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
         let mut own = JobTableInfo::named(&job("new", own, vec![]));
         own[0].key = Some(vec!["id".into()]);
-        let found = findings(&own, &overlaps_with_job(other, &own), &JobPattern::default());
+        let found = findings(&own, &overlaps_with_job(other, other, &own), &JobPattern::default());
         assert_eq!(found.len(), 1, "{found:?}");
         (found[0].severity, found[0].found.to_string())
     }
@@ -317,7 +322,7 @@ pub(crate) mod tests {
     fn large_writer_list_is_deduplicated() {
         let other = old(rule("shop", "orders", "", ""));
         let own = JobTableInfo::named(&other);
-        let writer = overlaps_with_job(&other, &own).remove(0);
+        let writer = overlaps_with_job(&other, &other, &own).remove(0);
         let named = |number: u32| OverlappingTable {
             job: (number % 50_000).to_string(),
             ..writer.clone()
@@ -389,7 +394,8 @@ pub(crate) mod tests {
     #[test]
     fn target_metadata_overrides_pattern() {
         let own = JobTableInfo::named(&job("new", vec![rule("shop", "orders", "", "")], vec![]));
-        let mut writers = overlaps_with_job(&old(rule("shop", "/o.*/", "", "")), &own);
+        let other = old(rule("shop", "/o.*/", "", ""));
+        let mut writers = overlaps_with_job(&other, &other, &own);
         let known = OverlappingTable {
             source: "shop.orders".into(),
             certainty: Certainty::Writes,

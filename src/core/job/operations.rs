@@ -14,6 +14,7 @@ use crate::core::job::merge::{
     RESYNCS, claim_order, effective_spec, merge_history, merge_past, specs_agree, with_persistent_fields, with_resyncs,
 };
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
+use crate::core::job::remedy::Remedy;
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
@@ -160,15 +161,27 @@ pub fn edit(
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
-/// The errors that do not lie in the binary log, so that a job can apply the rest of that log during a resynchronization.
-const KEEPS_POSITION: [ErrorCode; 7] = [
-    ErrorCode::RowConflict,
-    ErrorCode::StatementRefused,
-    ErrorCode::UnknownSchema,
-    ErrorCode::LoginRefused,
-    ErrorCode::MissingPrivilege,
-    ErrorCode::DatabaseTlsFailed,
-    ErrorCode::UnprovenServer,
+/// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
+/// other, it keeps its position, because an archive or Kafka needs the changes in between.
+const NEEDS_NEW_POSITION: [ErrorCode; 18] = [
+    ErrorCode::TargetPositionMoved,
+    ErrorCode::UnreadableRow,
+    ErrorCode::NotReplicable,
+    ErrorCode::BrokenBinlogStream,
+    ErrorCode::DdlFailed,
+    ErrorCode::DdlPaused,
+    ErrorCode::DdlNotSkippable,
+    ErrorCode::HistoryChanged,
+    ErrorCode::ProgressLost,
+    ErrorCode::StatementForbidden,
+    ErrorCode::BinlogPosition,
+    ErrorCode::SourceTable,
+    ErrorCode::RowTooLarge,
+    ErrorCode::XaTooLarge,
+    ErrorCode::KafkaRejected,
+    ErrorCode::KafkaFormat,
+    ErrorCode::KafkaTransactionTooLarge,
+    ErrorCode::KafkaDdlResultUnknown,
 ];
 
 /// Requests a resync of `tables`, or of all tables if there are none, by writing a new version. Also restarts a job that has failed or
@@ -176,15 +189,12 @@ const KEEPS_POSITION: [ErrorCode; 7] = [
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
     let (mut record, mut spec) = resolved_spec(record)?;
     let version = record.version() + 1;
-    let causes: Vec<ErrorCode> = record
-        .holds
-        .values()
-        .filter_map(|hold| Some(hold.cause.as_ref()?.error.code))
-        .collect();
+    let errors = || record.holds.values().filter_map(|hold| Some(&hold.cause.as_ref()?.error));
+    let causes: Vec<ErrorCode> = errors().map(|error| error.code).collect();
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
-        if !causes.iter().all(|code| KEEPS_POSITION.contains(code)) {
+        if errors().any(|error| NEEDS_NEW_POSITION.contains(&error.code) || error.remedy == Some(Remedy::Resync)) {
             requests.push((NEW_POSITION.into(), version));
         }
         if causes.contains(&ErrorCode::ProgressLost) {

@@ -6,7 +6,7 @@ use crate::core::resync::ownership::{OtherWriters, TableOwnership};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::compare::{Likeness, column_likeness, index_likeness};
 use crate::core::schema::index::Index;
-use crate::core::table::compatibility::column_difference;
+use crate::core::table::compatibility::{can_store, column_difference};
 use crate::core::table::schema::{Column, TableSchema};
 
 /// Whether a target table is known to sort its key as the source does. `table` is the result of `TableSchema::on_target`, and so is
@@ -62,9 +62,10 @@ pub(crate) fn alignment(
         let is_changed_on_source = droppable
             .and_then(|known| known.column(&column.name))
             .is_some_and(|old| column_likeness(old, column) == Likeness::Different);
-        // A column that was widened on the target stays so.
+        // A column that was widened on the target stays so. No value is rounded that the source cannot restore.
         if column_likeness(own, column) != Likeness::Different
             || !is_changed_on_source && column_difference(&needed, &found[at]).is_none()
+            || !ownership.has_all_rows() && !can_store(&needed.kind, &found[at].kind)
         {
             column.clone_from(own);
         }

@@ -53,6 +53,25 @@ pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     }
 }
 
+/// Returns the SQL condition for a value of the wider column `name` that the type `wanted` cannot hold. `None` if the type never
+/// `can_store` more than itself.
+pub(crate) fn overflow_condition(name: &str, wanted: &ColumnKind) -> Option<String> {
+    use ColumnKind::{Blob, Char, Decimal, Enum, Int, Set, Text, VarBinary, VarChar};
+    Some(match wanted {
+        Int { bytes, unsigned } => {
+            let count = 1_i128 << (8 * bytes);
+            let min = if *unsigned { 0 } else { -count / 2 };
+            format!("{name} NOT BETWEEN {min} AND {}", min + count - 1)
+        }
+        Decimal { precision, scale } => format!("ABS({name}) >= 1{}", "0".repeat(usize::from(precision - scale))),
+        Char { bytes_max } | VarChar { bytes_max } | VarBinary { bytes_max } => format!("LENGTH({name}) > {bytes_max}"),
+        Text { length_bytes } | Blob { length_bytes } => format!("LENGTH({name}) > {}", capacity(*length_bytes)),
+        Enum { members } => format!("CAST({name} AS UNSIGNED) > {}", members.len()),
+        Set { members } => format!("CAST({name} AS UNSIGNED) >> {} > 0", members.len()),
+        _ => return None,
+    })
+}
+
 /// MariaDB stores a VECTOR as a VARBINARY. Both servers reject a value that is too long or is not a vector.
 fn is_vector_pair(wanted: &ColumnKind, found: &ColumnKind) -> bool {
     use ColumnKind::{VarBinary, Vector};

@@ -180,6 +180,18 @@ impl Committer {
         Ok(self.progress.commit(next, recorded))
     }
 
+    /// Runs `DELETE FROM rows`, and commits progress in the same transaction.
+    pub(crate) async fn commit_deleting(&mut self, rows: &str, next: NextProgress) -> Result<Seq, Error> {
+        let deleted = match self.write_origin_mark(&next).await {
+            Ok(()) => self.session.delete_all(rows).await,
+            Err(error) => Err(error),
+        };
+        match deleted {
+            Ok(()) => self.commit_after_clearing(next).await,
+            Err(error) => Err(self.abort(GroupFailure::Other(error)).await),
+        }
+    }
+
     /// Commits progress after a table was emptied. If the transaction that deleted the rows is still open, both are committed
     /// together.
     pub(crate) async fn commit_after_clearing(&mut self, next: NextProgress) -> Result<Seq, Error> {

@@ -7,6 +7,7 @@ use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
 use crate::core::resync::ownership::OtherWriters;
+use crate::core::scope::fan_in::RowSubset;
 use crate::core::stream::item::CopyPlan;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
@@ -17,7 +18,6 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::resync::preparation::{self, PreparedTable};
-use crate::mysql::sink::rows::apply_session::{GroupFailure, STRICT};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
@@ -167,7 +167,6 @@ impl<'a> TableManager<'a> {
             _ => ExistingTable::Empty,
         };
         source.state.was_shared = !others.is_empty();
-        let writers = shared::classify(source, &others, owner.has_loop_guard());
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
             let found = inspect::definition(owner.control(), &source.on_target().name).await?;
@@ -192,9 +191,14 @@ impl<'a> TableManager<'a> {
         })?;
         unlocked?;
         if prepared.old_rows != ExistingRowsAction::Compared {
+            source.state.keeps_rows = self.tables.existing_table() == ExistingTable::Merge
+                && create::has_rows(owner.control(), source.target_name()).await?;
             return Ok(prepared);
         }
         source.state.keeps_rows = self.tables.skips_truncate() || existing == ExistingTable::Merge;
+        // The rows outside a key range may belong to a shard whose job has not started yet, or has lost its progress too.
+        source.state.was_shared |= RowSubset::from_table(source).restricts(&source.on_target().key_names());
+        let writers = shared::classify(source, &others, owner.has_loop_guard());
         self.prepare_resync(None, source, writers).await
     }
 
@@ -230,6 +234,9 @@ impl<'a> TableManager<'a> {
             is_done: false,
             ..progress.get().copy[at].clone()
         };
+        if writers == OtherWriters::Unknown && progress.table(id)?.key.is_none() && !row.is_compared() {
+            return Err(shared::reset_refused(progress.table(id)?));
+        }
         if writers != OtherWriters::None || progress.table(id)?.keeps_deleted_rows() {
             row.old_rows = ExistingRowsAction::Compared;
         }
@@ -239,14 +246,7 @@ impl<'a> TableManager<'a> {
             return self.committer.commit(&[], next, 0).await;
         }
         let written = quote::table(self.tables.get(id)?.sql.name());
-        let emptied = match self.committer.write_origin_mark(&next).await {
-            Ok(()) => self.committer.session().delete_all(&written).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = emptied {
-            return Err(self.committer.abort(GroupFailure::Other(error)).await);
-        }
-        self.committer.commit_after_clearing(next).await
+        self.committer.commit_deleting(&written, next).await
     }
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.

@@ -190,6 +190,12 @@ impl RowWriter<'_> {
         if is_taken && !displacement.may_overwrite {
             return Ok(StaleWrite::Blocked);
         }
+        if is_taken && !displacement.has_same_keys {
+            let same_key = format!("{taken} AND {}", self.sql.exact_key_condition(after)?);
+            if !self.has_row(&same_key).await? {
+                return Ok(StaleWrite::Blocked);
+            }
+        }
         let mut written = StaleWrite::Corrected;
         if let Some(duplicates) = self.duplicate_condition(after).await? {
             let deletable = format!(

@@ -9,8 +9,11 @@ use crate::core::resync::definition::has_same_order;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
 use crate::core::row::change::Key;
 use crate::core::schema::index::{Index, IndexKind};
-use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::core::sql::name::is_same_name;
+use crate::core::table::compatibility::overflow_condition;
+use crate::core::table::schema::{Column, SchemaId, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::tables::shared;
@@ -23,6 +26,9 @@ pub(crate) struct StaleTable {
     pub ownership: TableOwnership,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
+    /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
+    /// cannot be encoded, so a comparison treats them as missing.
+    pub overflow: Option<String>,
     /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
     /// the columns that only the target has.
     relaxable_keys: Vec<Index>,
@@ -37,6 +43,8 @@ pub(crate) struct StaleTable {
 pub(crate) struct Displacement {
     /// Whether an insert may overwrite a row with the same key.
     pub may_overwrite: bool,
+    /// Whether two keys that the target regards as equal are known to be equal on the source.
+    pub has_same_keys: bool,
     /// The rows that may be deleted because they have one of its unique values.
     pub deletable: String,
     /// The rows whose deletion does not affect a comparison in progress.
@@ -63,7 +71,13 @@ impl StaleTable {
                 && ownership.is_sole_writer()
                 && !ownership.has_all_columns()
         };
+        let found = Column::all(&current);
+        let overflow = table.columns.iter().filter_map(|column| {
+            let own = found.iter().find(|own| is_same_name(&own.name, &column.name))?;
+            overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
+        });
         Ok(Self {
+            overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             ownership,
             is_ordered: has_same_order(&table, &current),
@@ -93,6 +107,11 @@ impl StaleTable {
         }
     }
 
+    /// The condition for the rows that can be read.
+    pub(crate) fn encodable_rows(&self) -> String {
+        format!("({}) IS NOT TRUE", self.overflow.as_deref().unwrap_or("FALSE"))
+    }
+
     /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
     pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
         let ownership = &self.ownership;
@@ -101,6 +120,7 @@ impl StaleTable {
         let is_restorable = self.is_ordered && ownership.has_all_columns() && ownership.writers != OtherWriters::TargetSite;
         Displacement {
             may_overwrite: may_delete || is_compared,
+            has_same_keys: self.is_ordered,
             deletable: if may_delete && is_restorable {
                 format!("({}) AND ({})", self.unwritten, self.owned_rows())
             } else {

@@ -228,6 +228,8 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
 fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
     if skips_writes(table) {
         Some("the effect of `filter.skip`")
+    } else if table.key.is_none() && (table.is_merged() || table.keeps_deleted_rows()) {
+        Some("the identity of changed rows, which would appear in their old and new form because the table has no key")
     } else if at.has_loop_guard && !at.is_paired {
         Some("changes made at the target's site that have not reached the source yet")
     } else {

@@ -7,11 +7,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
-use tracing::warn;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::resync::ownership::OwnedRows;
+use crate::core::resync::ownership::{OtherWriters, OwnedRows};
 use crate::core::resync::row_hasher::RowHasher;
 use crate::core::resync::target_range::{ListingMatch, SummaryMatch};
 use crate::core::row::change::{Change, Key, Row};
@@ -23,6 +23,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::sink::conflicts::stale_tables::StaleTable;
 use crate::mysql::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
+use crate::mysql::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::mysql::sink::target::Target;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, force_index};
 use crate::mysql::source::chunks::key_range;
@@ -94,25 +95,59 @@ impl Comparer {
             StepContent::Rows { rows, compared, is_last } => {
                 let changes = self.changes_for(chunk, rows, &stale, target).await?;
                 let left = self.left_rows.remove(&chunk.id).unwrap_or_default();
+                let is_exhaustive = stale.is_ordered && stale.overflow.is_none();
                 let advance = |row: &mut CopyRow| {
                     row.cursor = chunk.high.clone().or(row.cursor.take());
                     row.rows += compared;
-                    row.is_done = *is_last;
+                    row.is_done = *is_last && is_exhaustive;
                     row.resync.written += changes.iter().filter(|change| change.images().1.is_some()).count() as u64;
                     row.resync.left += left;
                 };
                 target.resolver().write_compared(step, &changes, advance).await?;
+                if *is_last && !is_exhaustive {
+                    self.finish_unread_rows(step, &stale, target).await?;
+                }
                 if *is_last {
-                    if !stale.is_ordered {
-                        warn!(table = %stale.table.name, "the servers may sort the key differently, so rows that only the target has \
-                                                         were neither deleted nor counted; `peer verify` lists them");
-                    }
                     self.reader = None;
                 }
                 return Ok(None);
             }
         };
         Ok(Some(ResyncAnswer { chunk: chunk.id, marked }))
+    }
+
+    /// Ends a table whose ranges did not show every row. The source's rows have all been written, so any that still overflows is
+    /// surplus. If the order differs, the other surplus rows can only be counted.
+    async fn finish_unread_rows(&mut self, step: &ResyncStep, stale: &StaleTable, target: &mut Target) -> Result<(), Error> {
+        let owned = format!("{} WHERE ({})", quote::table(&stale.table.name), stale.owned_rows());
+        let overflowing = format!("{owned} AND NOT ({})", stale.encodable_rows());
+        let mut left = self.count(&overflowing, target).await?;
+        let mut deleted = 0;
+        if left > 0 && stale.ownership.rows != OwnedRows::None && stale.ownership.writers != OtherWriters::TargetSite {
+            target.resolver().require_ownership(step.chunk.table).await?;
+            let next = target.committer().committed().next();
+            target.committer().commit_deleting(&overflowing, next).await?;
+            deleted = std::mem::take(&mut left);
+        }
+        let total = if stale.is_ordered {
+            None
+        } else {
+            Some(self.count(&owned, target).await?)
+        };
+        let finish = |row: &mut CopyRow| {
+            row.is_done = true;
+            row.resync.deleted += deleted;
+            row.resync.left += total.map_or(left, |total| total.saturating_sub(row.rows));
+        };
+        target.resolver().write_compared(step, &[], finish).await.map(drop)
+    }
+
+    /// Runs `SELECT COUNT(*) FROM rest`.
+    async fn count(&mut self, rest: &str, target: &mut Target) -> Result<u64, Error> {
+        let sql = format!("SELECT COUNT(*) FROM {rest}");
+        let session = self.reader(target).await?.session();
+        let counting = session.with_timeout(STATEMENT_TIMEOUT, "a count of rows", async |conn| conn.query_first(sql).await);
+        Ok(target.committer().with_heartbeats(counting).await??.unwrap_or_default())
     }
 
     async fn compare_summary(
@@ -202,13 +237,13 @@ impl Comparer {
             return Ok((state, None));
         }
         let table = &stale.table;
+        let selected = format!("({}) AND {}", stale.owned_rows(), stale.encodable_rows());
         let rest = match &table.key {
-            None => format!("{} WHERE {}", quote::table(&table.name), stale.owned_rows()),
+            None => format!("{} WHERE {selected}", quote::table(&table.name)),
             Some(key) => format!(
-                "{} WHERE {} AND ({}) ORDER BY {} LIMIT {PAGE_ROWS}",
+                "{} WHERE {} AND {selected} ORDER BY {} LIMIT {PAGE_ROWS}",
                 force_index(table, key),
                 key_range::condition(table, key, low.as_ref(), chunk.high.as_ref())?,
-                stale.owned_rows(),
                 key_range::columns(table, key).join(", ")
             ),
         };
@@ -261,7 +296,12 @@ impl Comparer {
         let mut bytes = 0;
         for rows in rows.chunks(DISJUNCTS_MAX) {
             let keys: Vec<String> = rows.iter().map(|row| sql.key_condition(row)).collect::<Result<_, _>>()?;
-            let rest = format!("{} WHERE {}", force_index(&stale.table, key), keys.join(" OR "));
+            let rest = format!(
+                "{} WHERE ({}) AND {}",
+                force_index(&stale.table, key),
+                keys.join(" OR "),
+                stale.encodable_rows()
+            );
             // A row that is not read for lack of memory is overwritten when its insert fails.
             let (found, total) = self
                 .read(stale, &rest, target, (Vec::new(), bytes), |(found, total), row| {
@@ -301,6 +341,19 @@ impl Comparer {
         Ok(deletes)
     }
 
+    async fn reader(&mut self, target: &mut Target) -> Result<&mut ChunkReader, Error> {
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            none => none.insert(ChunkReader::open(&self.endpoint).await?),
+        };
+        check_server(
+            reader.address(),
+            reader.server_uuid(),
+            target.committer().owner().server_uuid(),
+        )?;
+        Ok(reader)
+    }
+
     /// Runs `SELECT … FROM rest`, and passes each row to `visit` until it returns false.
     async fn read<T: Clone>(
         &mut self,
@@ -310,15 +363,7 @@ impl Comparer {
         initial: T,
         visit: impl Fn(&mut T, Row) -> bool,
     ) -> Result<T, Error> {
-        let reader = match &mut self.reader {
-            Some(reader) => reader,
-            None => self.reader.insert(ChunkReader::open(&self.endpoint).await?),
-        };
-        check_server(
-            reader.address(),
-            reader.server_uuid(),
-            target.committer().owner().server_uuid(),
-        )?;
+        let reader = self.reader(target).await?;
         let table = &stale.table;
         let sql = format!(
             "SELECT {} FROM {rest}",

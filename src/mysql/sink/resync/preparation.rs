@@ -3,17 +3,20 @@
 //!
 //! It runs before the commit that marks the table for resynchronization, and can be repeated after a crash.
 
+use mysql_async::prelude::Queryable;
 use tracing::info;
 
 use crate::core::disposition::Disposition;
 use crate::core::resync::definition::{alignment, defer_unique_keys, has_same_order};
 use crate::core::resync::ownership::{OtherWriters, TableOwnership};
 use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::session::DdlSession;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::table::compatibility::key_difference;
-use crate::core::table::schema::{Column, TableSchema};
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::{counters, create, ddl_session};
@@ -49,6 +52,12 @@ pub(crate) async fn prepare(
     let on_target = table.live_target_definition().into_owned();
     let wanted = create::translated(&on_target, server);
     let given = known.map(|known| create::translated(&known.live_target_definition(), server));
+    if let Some(given) = given.as_ref().filter(|_| !was_staged && writers == OtherWriters::None) {
+        let is_claimed = |own: &&ColumnDefinition| wanted.column(&own.name).is_some() && given.column(&own.name).is_none();
+        for column in current.columns.iter().filter(is_claimed) {
+            require_no_values(session, &name, column).await?;
+        }
+    }
     let all_given: Vec<_> = given.iter().chain([&wanted]).collect();
     let ownership = TableOwnership::new(table, writers, &current, &all_given);
     let may_replace = ownership.is_sole_writer() && ownership.has_all_columns();
@@ -98,5 +107,30 @@ pub(crate) async fn prepare(
     Ok(PreparedTable {
         old_rows: ExistingRowsAction::Dropped,
         ..PreparedTable::default()
+    })
+}
+
+/// Fails if a column that only the target had, and that the source has now too, holds values of its own.
+async fn require_no_values(session: &mut Session, table: &TableName, column: &ColumnDefinition) -> Result<(), Error> {
+    let name = quote::identifier(&column.name);
+    let default = match column.default {
+        _ if column.generated.is_some() => return Ok(()),
+        Some(ColumnDefault::Literal(_)) => format!("DEFAULT({name})"),
+        _ => "NULL".to_owned(),
+    };
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE NOT ({name} <=> {default}) LIMIT 1",
+        quote::table(table)
+    );
+    let searching = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a search for values", async |conn| {
+        conn.query_first::<u8, _>(sql).await
+    });
+    searching.await?.map_or(Ok(()), |_| {
+        Err(Error::Unsuitable {
+            object: format!("table {table} on the target"),
+            found: format!("values in column {name}, which the job did not create, but which the source now has too").into(),
+            expected: "no values that a resynchronization would overwrite".into(),
+            fix: "rename or drop that column on the target, then run `peer restart`".into(),
+        })
     })
 }

@@ -345,9 +345,9 @@ impl ApplySession {
         Ok(())
     }
 
-    /// Deletes all rows of a table inside an open transaction, in steps small enough not to time out.
-    pub async fn delete_all(&mut self, quoted_table: &str) -> Result<(), Error> {
-        let sql = format!("DELETE FROM {quoted_table} LIMIT {EMPTY_ROWS}");
+    /// Runs `DELETE FROM rows` inside an open transaction, in steps small enough not to time out.
+    pub async fn delete_all(&mut self, rows: &str) -> Result<(), Error> {
+        let sql = format!("DELETE FROM {rows} LIMIT {EMPTY_ROWS}");
         while self.session.execute(&sql).await? == EMPTY_ROWS {}
         Ok(())
     }

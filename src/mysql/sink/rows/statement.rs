@@ -478,6 +478,15 @@ impl TableSql {
         Ok(sql)
     }
 
+    /// Like `key_condition`, but does not match a key that is equal only in the target's collation.
+    pub(crate) fn exact_key_condition(&self, row: &Row) -> Result<String, Error> {
+        let mut sql = String::new();
+        self.write_columns(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
+            self.push_exact_match(sql, at, raw)
+        })?;
+        Ok(sql)
+    }
+
     /// Returns the condition on a row's key, such as `(a = 1 AND b = 'x')`.
     pub(crate) fn key_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::from("(");

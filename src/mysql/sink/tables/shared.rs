@@ -174,6 +174,20 @@ pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
     }
 }
 
+/// Returns the error for a keyless copy that cannot restart, because its rows cannot be told from identical rows of other writers.
+pub(crate) fn reset_refused(table: &TableSchema) -> Error {
+    let target = table.target_name();
+    Error::Unsuitable {
+        object: format!("table {target} on the target"),
+        found: format!("rows from other writers, but the copy of {} must restart", table.name).into(),
+        expected: "a target table with no other writers, or a table with a key".into(),
+        fix: format!(
+            "delete the rows of {} from {target} manually, remove the table from the job, and add it again",
+            table.name
+        ),
+    }
+}
+
 fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
