@@ -97,6 +97,12 @@ pub(crate) fn alignment(
     before
         .foreign_keys
         .retain(|key| is_present(key) || !wanted.cascading_keys().any(|other| other == key));
+    for key in &mut after.foreign_keys {
+        // An online schema change renames the foreign keys.
+        if let Some(old) = before.foreign_keys.iter().find(|old| old.is_equivalent(key)) {
+            key.clone_from(old);
+        }
+    }
     after
         .foreign_keys
         .retain(|key| before.foreign_keys.contains(key) || !is_present(key));

@@ -5,7 +5,7 @@
 
 use crate::core::schema::TableDefinition;
 use crate::core::schema::change::{ChangeIntent, TableChange};
-use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::compare::{Likeness, column_likeness, index_likeness, matching_check};
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::sql::name::{has_name, is_same_name, quoted};
@@ -140,8 +140,7 @@ impl<'a> ShardMerger<'a> {
         };
         let current = &self.merged.definition.columns[at];
         // The target filled this column for all existing rows when the first shard added it.
-        let is_volatile = matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)));
-        let is_filled_otherwise = holders.iter().any(|(_, other)| is_volatile || !fills_alike(column, other));
+        let is_filled_otherwise = holders.iter().any(|(_, other)| !fills_alike(column, other));
         let declared = self.describe(column);
         match old {
             Some(old)

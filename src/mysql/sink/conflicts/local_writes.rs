@@ -87,7 +87,7 @@ impl LocalWrites {
             applied: RowVersions::new(job.spill.clone()),
             tables: tables.clone(),
             source_uuid: source_uuid.to_owned(),
-            keyless: HashMap::new(),
+            last_changes: HashMap::new(),
             open: None,
         };
         let journal = Arc::new(Mutex::new(journal));
@@ -168,10 +168,13 @@ impl LocalWrites {
         self.journal.lock().await.is_concurrent(acknowledged, change)
     }
 
-    /// Whether this is a keyless table with a local change that is not in `acknowledged`.
-    pub(crate) async fn has_keyless_change(&self, table: SchemaId, acknowledged: &TransactionSet) -> bool {
+    /// Whether the table has a local change that is not in `acknowledged`.
+    pub(crate) async fn has_change_in_transit(&self, table: SchemaId, acknowledged: &TransactionSet) -> bool {
         let journal = self.journal.lock().await;
-        journal.keyless.get(&table).is_some_and(|gtid| !acknowledged.contains(gtid))
+        journal
+            .last_changes
+            .get(&table)
+            .is_some_and(|gtid| !acknowledged.contains(gtid))
     }
 
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
@@ -330,8 +333,8 @@ struct Journal {
     /// The replicated rows that have since overwritten entries of `versions` on the target. Each row is stored under the GTID of
     /// the version that it replaced.
     applied: RowVersions,
-    /// The last local transaction that changed each keyless table.
-    keyless: HashMap<SchemaId, TransactionId>,
+    /// The last local transaction that changed each table.
+    last_changes: HashMap<SchemaId, TransactionId>,
     tables: GroupTables,
     source_uuid: String,
     /// The GTID and commit time of the transaction that is being read; `None` if that transaction was replicated from the source
@@ -360,10 +363,8 @@ impl Journal {
 
     fn record_change(&mut self, change: &Change) -> Result<(), FlowError> {
         let table = change.table();
-        if let Some((gtid, _)) = &self.open
-            && table_of(&self.tables, table)?.schema.key.is_none()
-        {
-            self.keyless.insert(table, gtid.clone());
+        if let Some((gtid, _)) = &self.open {
+            self.last_changes.insert(table, gtid.clone());
         }
         for KeyChange {
             key,

@@ -122,6 +122,8 @@ pub(crate) struct ConflictState {
     resolve_request: Option<ResolveRequest>,
     /// The transaction that is being applied row by row; empty for rows of the copy.
     replayed_gtid: String,
+    /// The target's transactions that the source had applied before the changes that are being applied row by row.
+    replayed_acknowledged: Option<TransactionSet>,
     stale: StaleTables,
 }
 
@@ -272,21 +274,25 @@ impl<'a> ConflictResolver<'a> {
         ))
     }
 
-    /// Fails with a retryable error if the step's table has no key, and has a local change that the source had not received. Such rows
-    /// cannot be told from stale ones. Call it after the table has been read.
-    pub(crate) async fn require_no_keyless_change(&mut self, step: &ResyncStep) -> Result<(), Error> {
-        let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, &step.acknowledged) else {
+    /// Fails with a retryable error if the table has a local change that the source had not received, because a stale row could not
+    /// be told from that change. Call it after the rows have been read or locked.
+    pub(crate) async fn require_no_change_in_transit(
+        &mut self,
+        id: SchemaId,
+        acknowledged: Option<&TransactionSet>,
+    ) -> Result<(), Error> {
+        let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
             return Ok(());
         };
         local.catch_up(self.committer.owner().control()).await?;
-        if !local.has_keyless_change(step.chunk.table, acknowledged).await {
+        if !local.has_change_in_transit(id, acknowledged).await {
             return Ok(());
         }
-        let table = self.committer.committed().table(step.chunk.table)?.target_name();
+        let table = self.committer.committed().table(id)?.target_name();
         Err(Error::Waiting {
             object: format!("table {table} on the target"),
             found: format!("the changes to {table} at the target's site to reach the source"),
-            expected: "a moment without such changes, because the table has no key".into(),
+            expected: "a moment without such changes, because stale rows cannot be identified by their keys".into(),
             fix: "make sure that the reverse job is running, and pause the writes to this table at the target's site".into(),
         })
     }
@@ -383,6 +389,11 @@ impl<'a> ConflictResolver<'a> {
     /// Writes changes inside the open transaction. Conflicting changes are written individually, and the others in batches.
     pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
         self.state.replayed_gtid.clear();
+        self.state.replayed_acknowledged = match rows {
+            ReplayedRows::Copied(_) => None,
+            ReplayedRows::Compared(_, acknowledged) => acknowledged.cloned(),
+            ReplayedRows::Streamed(group) => group.parts.first().and_then(|part| part.acknowledged.as_deref()).cloned(),
+        };
         let group = match rows {
             ReplayedRows::Copied(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
             ReplayedRows::Compared(changes, acknowledged) => {
@@ -533,9 +544,20 @@ impl<'a> ConflictResolver<'a> {
             {
                 StaleWrite::Clean => return Ok(true),
                 StaleWrite::Corrected => return Ok(false),
-                StaleWrite::DisplacedSummarized => {
-                    self.state.stale.invalidate();
-                    return Ok(false);
+                StaleWrite::Displaced { is_summarized } => {
+                    let acknowledged = self.state.replayed_acknowledged.clone();
+                    match self.require_no_change_in_transit(id, acknowledged.as_ref()).await {
+                        // Waiting cannot change what the source had received when it committed this transaction.
+                        Err(Error::Waiting { .. }) if !is_compared => {
+                            self.committer.execute("ROLLBACK TO SAVEPOINT stale").await?;
+                        }
+                        checked => {
+                            if is_summarized {
+                                self.state.stale.invalidate();
+                            }
+                            return checked.map(|()| false);
+                        }
+                    }
                 }
                 StaleWrite::Blocked if self.state.stale.block(id) => {
                     let table = self.committer.committed().table(id)?.target_name();

@@ -58,8 +58,11 @@ pub(crate) enum StaleWrite {
     /// The change found the rows that it expected.
     Clean,
     Corrected,
-    /// Like `Corrected`, but a row was deleted from a range that is being compared.
-    DisplacedSummarized,
+    /// Like `Corrected`, but a row with one of the new unique values was deleted.
+    Displaced {
+        /// Whether that row was in a range that is being compared.
+        is_summarized: bool,
+    },
     /// Nothing was written, because a row is in the way that may not be stale.
     Blocked,
 }
@@ -202,13 +205,11 @@ impl RowWriter<'_> {
                 "{duplicates} AND NOT {old_key} AND NOT {new_key} AND {}",
                 displacement.deletable
             );
-            if self
-                .has_row(&format!("{deletable} AND NOT ({})", displacement.unsummarized))
-                .await?
-            {
-                written = StaleWrite::DisplacedSummarized;
+            let summarized = format!("{deletable} AND NOT ({})", displacement.unsummarized);
+            let is_summarized = self.has_row(&summarized).await?;
+            if self.delete_where(&deletable).await? > 0 {
+                written = StaleWrite::Displaced { is_summarized };
             }
-            self.delete_where(&deletable).await?;
         }
         let table = change.table();
         let is_done = if has_old || !self.has_key() || !is_whole {
@@ -232,12 +233,13 @@ impl RowWriter<'_> {
             "SELECT 1 FROM {} WHERE {condition} LIMIT 1 FOR UPDATE",
             self.sql.quoted_name()
         );
-        self.apply.session().exists(sql).await
+        let found = self.apply.session().exists(sql).await;
+        found.map_err(|error| error.with_table(self.sql.name()))
     }
 
-    async fn delete_where(&mut self, condition: &str) -> Result<(), Error> {
+    async fn delete_where(&mut self, condition: &str) -> Result<u64, Error> {
         let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
-        self.apply.session().execute(sql).await.map(drop)
+        self.apply.session().execute(sql).await
     }
 
     /// Whether the target already has exactly the row that an insert or update produces. False for keyless tables and

@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use crate::core::resync::definition::has_same_order;
-use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
+use crate::core::resync::ownership::{OwnedRows, TableOwnership};
 use crate::core::row::change::Key;
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::sql::name::is_same_name;
@@ -116,8 +116,7 @@ impl StaleTable {
     pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
         let ownership = &self.ownership;
         let may_delete = ownership.rows != OwnedRows::None;
-        // A row that was written at the target's site may not have reached the source yet.
-        let is_restorable = self.is_ordered && ownership.has_all_columns() && ownership.writers != OtherWriters::TargetSite;
+        let is_restorable = self.is_ordered && ownership.has_all_columns();
         Displacement {
             may_overwrite: may_delete || is_compared,
             has_same_keys: self.is_ordered,

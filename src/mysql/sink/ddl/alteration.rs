@@ -88,6 +88,8 @@ pub(super) struct TargetChange {
     may_replace: bool,
     /// Whether the table is resynchronized after the statement.
     is_resynced: bool,
+    /// Why this shard's rows need a resynchronization, although its own change is safe.
+    shard_doubt: Option<String>,
 }
 
 /// Plans `DdlStep::Execute` or `DdlStep::Swap`.
@@ -152,6 +154,7 @@ pub(super) async fn plan(
         earlier.accepts_contradictions,
     )
     .await?;
+    let doubt = doubt.or_else(|| planned.shard_doubt.take());
     let writers = at.writers(session, before).await?;
     let given = [&planned.before, &planned.after];
     let mut ownership = TableOwnership::new(before, writers, &planned.current, &given);
@@ -207,6 +210,11 @@ pub(super) async fn plan(
 fn has_uncompared_values(table: &TableSchema) -> bool {
     let table = table.on_target();
     table.key.is_none() && (0..table.columns.len()).any(|at| table.columns[at].is_generated && table.is_stored(at))
+}
+
+/// Whether the values that a new column gives the existing rows depend on when and where it is added.
+fn is_volatile(column: &ColumnDefinition) -> bool {
+    column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
 }
 
 fn renames_table(at: &DdlContext) -> bool {
@@ -424,12 +432,16 @@ impl TargetChange {
             intent: mapped::target_intent(at, before, after)?,
             may_replace: false,
             is_resynced: false,
+            shard_doubt: None,
             session: DdlSession {
                 sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
                 ..source.clone()
             },
         };
         if !others.is_empty() {
+            let is_filled = |column: &&ColumnDefinition| is_volatile(column) && change.current.column(&column.name).is_some();
+            let filled = change.new_columns().find(is_filled);
+            change.shard_doubt = filled.map(|column| format!("another shard has filled column `{}`", column.name));
             let shard = ShardChange {
                 target: &change.current,
                 change: change.model(),
@@ -520,9 +532,7 @@ impl TargetChange {
 
     /// Returns a reason for resynchronizing the table that lies in the target's table; `None` if there is none.
     fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
-        let volatile = self.new_columns().filter(|_| is_made_by_hand).find(|column| {
-            column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
-        });
+        let volatile = self.new_columns().find(|column| is_made_by_hand && is_volatile(column));
         let renames = self.intent.renamed_columns.iter().any(|(old, new)| old != new);
         match volatile {
             Some(column) => Some(format!(

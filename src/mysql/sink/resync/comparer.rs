@@ -205,7 +205,10 @@ impl Comparer {
             let table = chunk.table;
             let deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
             found.bytes = 0;
-            target.resolver().require_no_keyless_change(step).await?;
+            if unread.is_some() {
+                let acknowledged = step.acknowledged.as_ref();
+                target.resolver().require_no_change_in_transit(table, acknowledged).await?;
+            }
             if !deletes.is_empty() {
                 target.resolver().require_ownership(table).await?;
                 let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
