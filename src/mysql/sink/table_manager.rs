@@ -18,6 +18,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::resync::preparation::{self, PreparedTable};
+use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};

@@ -23,7 +23,7 @@ use crate::mysql::sink::ddl::alteration::{self, Alteration};
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::Marker;
 use crate::mysql::sink::ddl::{foreign_keys, mapped, staging};
-use crate::mysql::sink::resync::preparation::{self, ResyncPlan};
+use crate::mysql::sink::resync::preparation::{self, PreparedTable};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
 use tracing::{info, warn};
@@ -191,9 +191,9 @@ impl Steps<'_> {
         }
         let known = self.at.outcome.table(&name).cloned();
         let is_pending = self.at.outcome.copy(&name).is_some_and(|row| row.old_rows.needs_clearing());
-        let mut plan = ResyncPlan {
+        let mut plan = PreparedTable {
             old_rows: ExistingRowsAction::Dropped,
-            lacks_indexes: false,
+            ..PreparedTable::default()
         };
         match known {
             Some(known) if !is_pending && table_exists(self.session, target).await? => {
