@@ -109,7 +109,7 @@ impl Bars {
             .copy
             .tables_detail
             .iter()
-            .filter(|table| table.state == "copying")
+            .filter(|table| table.state == "copying" || table.state == "resyncing" && table.rows > 0)
             .take(TABLE_BARS_MAX);
         let open: BTreeMap<String, &TableProgress> = open
             .map(|table| (format!("{}.{}", table.schema, table.table), table))

@@ -313,7 +313,8 @@ fn two_sources_feed_one_table_without_a_key() {
             .peers
             .any()
             .cli(&["verify", &nomad.id("src1"), "--repair", "apply", "--json"]);
-        assert!(String::from_utf8_lossy(&repaired.stdout).contains("(merge)"), "{repaired:?}");
+        let report = String::from_utf8_lossy(&repaired.stdout);
+        assert!(report.contains("rows that the job does not own"), "{repaired:?}");
         cluster.await_rows(servers().target, "1a,2b");
     }
 }

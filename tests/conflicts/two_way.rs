@@ -132,18 +132,16 @@ fn write_conflict_pauses_both_jobs_and_its_repair_does_not_loop() {
         sites.cli(&["resume", job]);
         assert_eq!(sites.await_job_state(job, "paused")["reason"], "conflict");
     }
-    let repair = || sites.peers.any().json(&["verify", "0-1", "--repair", "apply"]);
-    assert!(repair().unwrap_err().contains("PEER1745"));
+    sites.assert_refused(&["verify", "0-1", "--repair", "apply"], "--wins source");
     for (job, policy) in jobs.into_iter().zip(["source-wins", "target-wins"]) {
         sites.cli(&["set", job, &format!("sink.on_conflict={policy}")]);
         sites.cli(&["resume", job]);
         sites.await_job_state(job, "streaming");
     }
-    until(
-        "the reverse job is up to date, and the repair done",
-        Duration::from_secs(20),
-        || repair().ok(),
-    );
+    sites.await_rows(sites.servers[1], "1first");
+    sites.cli(&["resync", "0-1", "--wins", "source", "--yes"]);
+    let is_repaired = |status: &serde_json::Value| status["caught_up"] == true && status["copy"].to_string().contains("written");
+    TestCluster::await_job(sites.peers.any(), "0-1", "the repair is done", is_repaired);
     assert_eq!(sites.settled_row_count("bag"), 1);
     sites.await_rows(sites.servers[1], "1first");
 }

@@ -279,7 +279,7 @@ fn p1_approval_covers_only_the_reported_reason() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'x')"]);
     await_same(&cluster, &["t"]);
     cluster.on_target(&["ALTER TABLE {}.t ADD own INT DEFAULT 7"]);
-    cluster.on_source(&["ALTER TABLE {}.t ADD c CHAR(36) DEFAULT (SOUNDEX(v))"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD c CHAR(36) DEFAULT (SOUNDEX(v)), DROP PRIMARY KEY, ADD PRIMARY KEY (id, c)"]);
     let await_error = |code: &str| {
         let status = cluster.await_status(code, |status| status["failure"]["code"] == code);
         assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
@@ -303,17 +303,16 @@ fn p1_approval_covers_only_the_reported_reason() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p1_unknown_change_needs_approval_to_discard_a_target_column() {
+fn p15_unknown_change_keeps_a_target_only_column() {
     let cluster = TestCluster::streaming("unknown", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'x')"]);
     await_same(&cluster, &["t"]);
     cluster.on_target(&["ALTER TABLE {}.t ADD own INT DEFAULT 7"]);
     cluster.on_source(&["ALTER TABLE {}.t CONVERT TO CHARACTER SET DEFAULT"]);
-    let failed = cluster.await_state("failed").to_string();
-    assert!(failed.contains("would discard column `own`"), "{failed}");
-    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
-    cluster.job_command("restart");
-    await_same(&cluster, &["t"]);
+    cluster.await_progress("the table is resynchronized", |status| {
+        status["caught_up"] == true && status["copy"]["tables_detail"][0]["resync"].is_object()
+    });
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t WHERE v = 'x'"), 7);
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn added_and_resynced_tables_survive_a_sink_crash() {
     cluster.runtime.block_on(writers.end());
     await_version(&cluster, 2, &["t", "added"]);
 
-    // Somebody damages the target, so that the next change does not fit. The table is never empty while it is copied again.
+    // Somebody damages the target, so that the next change does not fit. The table is never empty while it is resynchronized.
     cluster.on_target(&["DELETE FROM {}.added WHERE id % 3 = 0; UPDATE {}.added SET v = -1 WHERE id % 3 = 1"]);
     cluster.on_target(&["INSERT INTO {}.added (id, v) VALUES (1000000000, 1), (-5, 1)"]);
     let before = cluster.target_number("SELECT COUNT(*) FROM {}.added");
@@ -158,7 +158,7 @@ fn added_and_resynced_tables_survive_a_sink_crash() {
     let meanwhile = cluster.target_number("SELECT COUNT(*) FROM {}.added");
     assert!(
         meanwhile > before / 2,
-        "{meanwhile} rows of {before} while the table is copied again"
+        "{meanwhile} rows of {before} while the table is resynchronized"
     );
     cluster.runtime.block_on(writers.end());
     await_version(&cluster, 3, &["t", "added"]);
@@ -168,7 +168,9 @@ fn added_and_resynced_tables_survive_a_sink_crash() {
 fn kill_sink_in_copy(cluster: &mut TestCluster) {
     let status = cluster.await_progress("some rows are copied", |status| {
         let tables = status["copy"]["tables_detail"].as_array();
-        let is_begun = |table: &Value| table["table"] == "added" && table["state"] == "copying";
+        let is_begun = |table: &Value| {
+            table["table"] == "added" && table["rows"] != 0 && (table["state"] == "copying" || table["state"] == "resyncing")
+        };
         tables.is_some_and(|tables| tables.iter().any(is_begun))
     });
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();

@@ -15,7 +15,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs MySQL"]
 fn only_differing_rows_are_sent_and_written() {
-    let builder = TestCluster::builder("resyncdelta").tables(&["t"]);
+    // On a shared source, the GTIDs of other tests' transactions would cross the link too.
+    let builder = TestCluster::builder("resyncdelta").tables(&["t"]).private_source(&[]);
     let cluster = builder
         .columns("id INT PRIMARY KEY, v VARBINARY(500), j JSON")
         .one_peer()

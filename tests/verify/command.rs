@@ -229,8 +229,7 @@ fn differences_in_every_type_are_found_and_repaired() {
     let open: u64 = tables(&report)
         .map(|table| table["differences"].as_u64().unwrap() - table["repaired"].as_u64().unwrap())
         .sum();
-    assert_eq!(open, 1, "only the row is left that no message can carry: {report:#}");
-    cluster.on_target(&["UPDATE {}.kinds SET lb = 'x'"]);
+    assert_eq!(open, 0, "{report:#}");
     cluster.await_same_schema(Duration::from_secs(5));
 }
 

@@ -464,7 +464,7 @@ impl State {
     fn copy_held(&self, now: Duration) -> Option<CopySuspension> {
         let lag_ms = self.lag.lag_ms(now).filter(|_| !self.status.read.is_empty())?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;
-        let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying");
+        let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying" | "resyncing");
         (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopySuspension { lag_ms, lag_max_ms })
     }
 

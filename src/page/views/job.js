@@ -22,7 +22,7 @@ const SLOW_FRESH_MS = 5_000;
 /** A change is named beside a trouble that began at most so long after it. A guess. */
 const SUSPECT_MS = 15 * 60_000;
 const TABLES_MAX = 200;
-const TABLE_STATES = ['copying', 'indexing', 'waiting', 'done'];
+const TABLE_STATES = ['copying', 'resyncing', 'indexing', 'waiting', 'done'];
 const LAG_SCALE = { format: duration, units: [1_000, 60_000, 3_600_000, 86_400_000], top: 10_000 };
 const ROWS_SCALE = { format: count, units: [1], top: 10 };
 

@@ -159,6 +159,7 @@ export default {
   'copy.state': 'State',
   'copy.rows': 'Rows',
   'copy.copying': 'copying',
+  'copy.resyncing': 'resynchronizing',
   'copy.waiting': 'waiting',
   'copy.indexing': 'building indexes',
   'copy.done': 'done',

@@ -158,6 +158,7 @@ export default {
   'copy.state': '状态',
   'copy.rows': '行数',
   'copy.copying': '复制中',
+  'copy.resyncing': '重新同步中',
   'copy.waiting': '排队',
   'copy.indexing': '建索引',
   'copy.done': '完成',

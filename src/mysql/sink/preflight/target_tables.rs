@@ -129,7 +129,12 @@ async fn check_table(
     }
     let consequence = match existing {
         Some(ExistingTable::Truncate) => "they will be deleted before the copy",
-        Some(ExistingTable::Merge) => "they are kept, unless the source has a row with the same key",
+        Some(ExistingTable::Merge) if table.has_key => "they are kept, unless the source has a row with the same key",
+        Some(ExistingTable::Merge) => {
+            let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
+            let fix = format!("{away}; -- or give the source's table a primary key");
+            return Ok(check.fail("existing rows and no key", expected, fix));
+        }
         _ => {
             return Ok(check.fail(
                 "existing rows",

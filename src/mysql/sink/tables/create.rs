@@ -94,6 +94,17 @@ pub(crate) async fn old_rows(
     Ok(match existing {
         ExistingTable::Sync => ExistingRowsAction::Compared,
         _ if !has_rows(session, name).await? => ExistingRowsAction::None,
+        ExistingTable::Merge if table.key.is_none() => {
+            return Err(Error::Unsuitable {
+                object: format!("table {name} on the target"),
+                found: "existing rows and no key to match them with the source's rows".into(),
+                expected: "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key".into(),
+                fix: format!(
+                    "TRUNCATE TABLE {} on the target, or give the source's table a primary key",
+                    quote::table(name)
+                ),
+            });
+        }
         ExistingTable::Merge => ExistingRowsAction::Compared,
         _ => ExistingRowsAction::Emptied,
     })
