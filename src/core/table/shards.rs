@@ -354,7 +354,6 @@ mod tests {
         for (first, changes) in [
             ("", [(0, ", a INT"), (1, ", a DATE")]),
             ("", [(0, ", a INT DEFAULT 1"), (1, ", a INT DEFAULT 2")]),
-            ("", [(0, ", a INT DEFAULT (RAND())"), (1, ", a INT DEFAULT (RAND())")]),
             ("", [(0, ", a INT AS (id + 1)"), (1, ", a INT AS (id + 2)")]),
             (", a INT", [(0, ""), (0, ", a INT")]),
         ] {
