@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+use itertools::Itertools;
+
 use crate::core::copy::row_bag::split_chunks;
 use crate::core::resync::row_hasher::{RowHasher, bucket_of};
 use crate::core::row::cascade::CascadeGraph;
@@ -56,6 +58,8 @@ enum OnTarget {
 struct HeldRow {
     row: Row,
     state: OnTarget,
+    /// Its place in the chunk as it was read, which is in key order.
+    position: u32,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -124,13 +128,21 @@ impl HeldChunk {
             _ if has_key => OnTarget::Wanted,
             _ => OnTarget::Present,
         };
-        self.put(identity, row.detached(), state);
+        let row = row.detached();
+        self.put(
+            identity,
+            HeldRow {
+                row,
+                state,
+                position: u32::MAX,
+            },
+        );
     }
 
-    fn put(&mut self, identity: u64, row: Row, state: OnTarget) {
-        self.bytes += row.memory_bytes();
+    fn put(&mut self, identity: u64, held: HeldRow) {
+        self.bytes += held.row.memory_bytes();
         let rows = self.rows.entry(identity).or_insert_with(|| Vec::with_capacity(1));
-        rows.push(HeldRow { row, state });
+        rows.push(held);
     }
 
     fn listing(&mut self, differing: &[u8], hasher: &RowHasher) -> Result<Vec<RowHash>, RowError> {
@@ -165,7 +177,8 @@ impl HeldChunk {
             .rows
             .into_values()
             .flatten()
-            .filter(|held| held.state == OnTarget::Wanted);
+            .filter(|held| held.state == OnTarget::Wanted)
+            .sorted_by_key(|held| held.position);
         let wanted = wanted.map(|held| held.row.detached());
         let pieces: Vec<Vec<Row>> = if has_key {
             vec![wanted.collect()]
@@ -226,7 +239,8 @@ impl HeldTable {
             match (old, new) {
                 (Some(old), Some((new, row))) if has_key && old == new => {
                     if let Some(held) = chunk.take(old) {
-                        chunk.put(old, row.detached(), held.state);
+                        let row = row.detached();
+                        chunk.put(old, HeldRow { row, ..held });
                     }
                 }
                 _ => {
@@ -251,7 +265,7 @@ impl HeldTable {
             } else if let Some(held) = chunk.take(old) {
                 let after = image.overlay(&held.row, layout)?;
                 if new == old {
-                    chunk.put(old, after, held.state);
+                    chunk.put(old, HeldRow { row: after, ..held });
                 } else {
                     images = Some((held.row.detached(), after));
                 }
@@ -378,11 +392,12 @@ impl HeldChunks {
             bytes_max: 0,
             is_outdated: false,
         };
-        for row in rows {
+        for (position, row) in (0..).zip(rows) {
             let hash = table.hasher.hash(&row)?;
             let sum = &mut sums[bucket_of(hash.identity, held.chunk.buckets)];
             *sum = sum.wrapping_add(hash.digest);
-            held.put(hash.identity, row, OnTarget::Unknown);
+            let state = OnTarget::Unknown;
+            held.put(hash.identity, HeldRow { row, state, position });
         }
         held.bytes_max = held.bytes + held.bytes / 2 + GROWTH_BYTES_MAX;
         let content = if table.rewinds >= REWINDS_MAX && table.hasher.has_key() && table.chunks.is_empty() {
