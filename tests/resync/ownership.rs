@@ -197,7 +197,7 @@ fn keys_that_collide_only_on_the_target_are_a_conflict() {
         "CREATE TABLE {}.t (id CHAR(1) COLLATE utf8mb4_general_ci PRIMARY KEY, note INT)",
     ]);
     cluster.submit_tables(&["t"]);
-    cluster.await_failure("PEER1314");
+    assert_eq!(cluster.await_state("paused")["reason"], "conflict");
 }
 
 #[test]
