@@ -1,4 +1,4 @@
-//! The target tables that are being resynchronized, and which of their rows may give way to a row that is written
+//! The target tables that are being resynchronized, and which of their rows may be deleted to resolve a unique key collision
 //! (docs/algorithms/resync.md#unique).
 
 use std::collections::HashMap;
