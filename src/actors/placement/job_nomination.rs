@@ -46,6 +46,8 @@ pub(crate) struct JobNomination {
     runs_with: Option<Dot>,
     /// Whether the record has changed since events were last generated.
     is_changed: bool,
+    /// The job's run when events were last generated.
+    seen_run: Option<RunId>,
     /// The roster and the claim's owner when events were last generated.
     seen: Option<(Arc<Roster>, Option<NodeId>)>,
     /// Whether this peer's job table had caught up with the other peers when events were last generated.
@@ -126,6 +128,10 @@ impl JobNomination {
                 runs: self.run.is_some() && self.spec.is_some(),
                 revision: self.revision(id),
             });
+            let run = self.run_id();
+            if std::mem::replace(&mut self.seen_run, run) != self.seen_run {
+                events.push(NominationEvent::RunChanged);
+            }
         }
         if !self.is_active() {
             return events;
@@ -385,6 +391,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::JobName;
     use crate::core::job::operations::{self as operations, Actor, WriteResult};
@@ -522,6 +529,25 @@ mod tests {
         let third = edited(&second, third, 3);
         assert_eq!(feed(&mut nomination, &third, 3), [NominationEffect::StopSink]);
         assert_eq!(nomination.live_change(), None, "it starts again with that");
+    }
+
+    #[test]
+    fn sink_starts_again_if_a_resync_has_overtaken_its_failure() {
+        let mut nomination = JobNomination::new(node("me"));
+        let first = submitted("beijing");
+        let starts = |nomination: &mut JobNomination, record: &Arc<JobRecord>| {
+            nomination.update(record);
+            let events = nomination.events(&record.job_id(), &view(), FirstSync::Done);
+            let mut effects = events
+                .into_iter()
+                .flat_map(|event| nomination.step(event, Duration::from_secs(1), 0));
+            effects.any(|effect| matches!(effect, NominationEffect::StartSink { .. }))
+        };
+        assert!(starts(&mut nomination, &first));
+        let failure = NominationEvent::TaskEnded(Disposition::Fatal, "no such table".into());
+        nomination.step(failure, Duration::from_secs(1), 0);
+        let second = changed(operations::resync(&first, &[], &mut actor(2)).expect("is accepted"));
+        assert!(starts(&mut nomination, &second));
     }
 
     #[test]

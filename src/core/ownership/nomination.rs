@@ -150,6 +150,7 @@ impl Nomination {
                 self.has_roster = true;
             }
             NominationEvent::JobChanged { runs, revision } => self.job_changed(runs, revision, effects),
+            NominationEvent::RunChanged => self.is_failed = false,
             NominationEvent::PolicySeen { policy, moves } => self.retry.set_policy(policy, moves),
             NominationEvent::ClaimSeen(claim) => self.claim_seen(claim, now, effects),
             NominationEvent::AcquireWon(epoch) => {

@@ -34,6 +34,8 @@ pub enum NominationEvent {
         /// Changes whenever a running task must restart: with the spec, the restart counter or the incarnation.
         revision: u64,
     },
+    /// The job has begun a new run (`RunId`), which need not restart its tasks. The job table ignores failures of earlier runs.
+    RunChanged,
     /// The failure policy to use from now on. It is sent before every event that reports the end of a task, and triggers no
     /// action itself.
     PolicySeen {
