@@ -371,6 +371,9 @@ impl<'a> KafkaApplier<'a> {
 
     async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
         self.close_group().await?;
+        if change.restart.is_some() {
+            self.owner.abandon_split_transactions();
+        }
         self.begin_tables(after_scope_change(self.owner.progress(), change), |table| {
             change.affects(&table.name)
         })

@@ -102,8 +102,8 @@ impl KafkaError {
                 ErrorCode::KafkaMetaTopic,
                 "meta topic",
                 "this job's own progress, or an empty topic for a new job",
-                "check `brokers` and `meta_topic`. If the progress is lost, purge the job and submit it again with another \
-                 `meta_topic`; the job then writes all rows again",
+                "check `brokers`, `meta_topic` and `transactional_id_prefix`. If the job's own topic is damaged, delete it and run \
+                 `peer resync JOB`, which publishes all rows again",
             ),
             Self::Hanging(HangingTransaction {
                 topic,
@@ -213,7 +213,7 @@ impl From<CorruptMeta> for KafkaError {
 impl From<FenceRefusal> for KafkaError {
     fn from(refusal: FenceRefusal) -> Self {
         match refusal {
-            FenceRefusal::Missing => Self::Meta("the topic is missing or empty, although the job has run before".into()),
+            FenceRefusal::Purged => Self::Meta("the job was purged from the topic".into()),
             FenceRefusal::OtherJob(job) => Self::Meta(format!("the topic belongs to job `{job}`")),
             FenceRefusal::Foreign(text) => mysql::error::Error::ForeignProgress { text }.into(),
             FenceRefusal::Superseded { seen, found } => mysql::error::Error::FenceLost {

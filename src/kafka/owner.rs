@@ -127,6 +127,11 @@ impl FencedWriter {
         self.commit(records).await
     }
 
+    /// Forgets the partly published transactions, because the next commit gives the job a new position.
+    pub(crate) fn abandon_split_transactions(&mut self) {
+        self.split.clear();
+    }
+
     /// Commits which peer runs the next source task, and returns that task's epoch.
     pub(crate) async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, KafkaError> {
         let src_epoch = self.fence.record_source(source.clone());

@@ -397,20 +397,39 @@ fn p4_old_cluster_cannot_purge_the_meta_topic_of_its_successor() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn deleted_meta_topic_stops_the_job() {
+fn deleted_meta_topic_stops_the_job_until_it_is_resynchronized() {
     let cluster = TestCluster::builder("deleted").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 10);
     cluster.start_kafka_job("");
     cluster.try_cli(&["stop", "{}", "--fence"]).unwrap();
     delete_topic(&cluster, "peer.{}");
     cluster.job_command("resume");
-    cluster.await_error("PEER1507");
+    cluster.await_failure("PEER1324");
     assert_eq!(cluster.read_topic("{}.{}.t").len(), 10);
-    for copies in [2, 3] {
-        cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
-        cluster.start_kafka_job("");
-        cluster.records("t", copies * 10);
-    }
+    cluster.run_suggested_commands();
+    cluster.records("t", 20);
+    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.start_kafka_job("");
+    cluster.records("t", 30);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn job_with_purged_logs_continues_with_a_new_snapshot() {
+    let cluster = TestCluster::builder("kafkapurged")
+        .private_source(&[])
+        .kafka(Broker::shared())
+        .build();
+    cluster.insert_rows(1, 10);
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["stop", "{}", "--fence"]).unwrap();
+    cluster.insert_rows(11, 20);
+    cluster.purge_source_logs();
+    cluster.job_command("resume");
+    cluster.run_suggested_commands();
+    cluster.records("t", 30);
+    cluster.insert_rows(21, 21);
+    cluster.records("t", 31);
 }
 
 #[test]

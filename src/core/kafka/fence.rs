@@ -46,8 +46,8 @@ pub(crate) struct FenceRecord {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum FenceRefusal {
-    /// The job has had an owner, but the topic has no fence for it.
-    Missing,
+    /// The job was purged from this topic.
+    Purged,
     /// The topic belongs to this other job.
     OtherJob(JobName),
     /// The topic belongs to another cluster, or to another job with the same name; the message says which.
@@ -72,8 +72,7 @@ impl FenceRecord {
             None => None,
         };
         match own {
-            None if request.epoch_seen > Epoch(0) => return Err(FenceRefusal::Missing),
-            Some(own) if own.is_purged => return Err(FenceRefusal::Missing),
+            Some(own) if own.is_purged => return Err(FenceRefusal::Purged),
             Some(own) if own.excludes(request, now_ms) => {
                 return Err(FenceRefusal::Superseded {
                     seen: request.epoch_seen,
@@ -290,7 +289,7 @@ pub(super) mod tests {
             epoch_after(&first().fenced_out(&late), &late, 9000),
             Err(FenceRefusal::Superseded { .. })
         ));
-        assert_eq!(epoch_after(&first().purged(), &late, 9000), Err(FenceRefusal::Missing));
+        assert_eq!(epoch_after(&first().purged(), &late, 9000), Err(FenceRefusal::Purged));
         let next_job = FenceRecord::acquired(Some(&first()), &request("b", 2, 0), 0).unwrap();
         assert_eq!(
             epoch_after(&next_job, &late, 9000),
@@ -302,11 +301,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn missing_fence_is_error_after_first_run() {
-        assert_eq!(
-            FenceRecord::acquired(None, &request("a", 1, 1), 0),
-            Err(FenceRefusal::Missing)
-        );
+    fn epochs_continue_after_the_topic_was_deleted() {
+        assert_eq!(FenceRecord::acquired(None, &request("a", 1, 7), 0).unwrap().epoch, Epoch(8));
     }
 
     #[test]
