@@ -68,7 +68,7 @@ async fn pt_table_sync() -> Cost {
     let began = Instant::now();
     // Exit code 2 means that rows differed.
     shell(&format!(
-        "{} --execute --no-version-check h=127.0.0.1,u=root,P={},D=bench,t=t P={} || [ $? = 2 ]",
+        "{} --execute --no-version-check --no-check-slave h=127.0.0.1,u=root,P={},D=bench,t=t P={} || [ $? = 2 ]",
         program.display(),
         servers().source.port,
         delayed.port
