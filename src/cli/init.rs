@@ -211,7 +211,7 @@ impl<'a> NewJob<'a> {
         if self.target.kind == UrlKind::Mysql {
             line(
                 key("existing_table", json!(self.existing_table.unwrap_or("empty"))),
-                "\"empty\" refuses a table with rows; or \"truncate\", \"drop\", \"merge\"",
+                "\"empty\" refuses a table with rows; or \"sync\", \"truncate\", \"drop\", \"merge\"",
             );
             if self.existing_table == Some("drop") {
                 line(key("drop_triggers", json!(true)), "triggers are dropped with their tables");

@@ -2,12 +2,15 @@
 //!
 //! Called by `actors::job_table::writer` for each job in a snapshot received from `peer cluster mirror`.
 
+use serde_json::Value;
+
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::{ClusterId, JobInstanceId};
-use crate::core::job::merge::{effective_spec, specs_agree};
+use crate::core::job::merge::{RESYNCS, effective_spec, specs_agree};
 use crate::core::job::operations::{Actor, WriteResult, add_hold, purge, replace};
 use crate::core::job::record::{Hold, HoldKind, JobRecord, MirroredFrom};
 use crate::core::job::skip;
+use crate::core::scope::job_scope::LOST_PROGRESS;
 
 /// Returns the record that mirrors a job of another cluster; `None` if nothing changes.
 ///
@@ -28,7 +31,11 @@ pub(crate) fn mirror(
     if !original.is_alive() || Cutover::is_retired(original) {
         return purge(current?, actor).ok();
     }
-    let spec = effective_spec(original).filter(|_| specs_agree(original))?.1.spec.clone();
+    let mut spec = effective_spec(original).filter(|_| specs_agree(original))?.1.spec.clone();
+    // Permission to recover from lost progress was given for one loss in the other cluster.
+    if let Some(requests) = spec.get_mut(RESYNCS).and_then(Value::as_object_mut) {
+        requests.remove(LOST_PROGRESS);
+    }
     let mut record = match current.filter(|own| own.incarnation == original.incarnation) {
         Some(own) => own.clone(),
         None => JobRecord {

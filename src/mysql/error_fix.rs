@@ -272,7 +272,10 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
             the job"),
 
         // Errors in rows.
-        1146 => format!("if {table} was renamed or has a current backup, restore it on the target, including its rows"),
+        1146 => format!(
+            "if {table} was renamed or has a current backup, restore it on the target, including its rows. Otherwise every job that \
+             writes to it must resynchronize it"
+        ),
         1054 => format!("restore column `{named}` of {table} on the target"),
         1048 | 1364 => format!("make column `{named}` of {table} nullable on the target, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("change column `{named}` of {table} on the target to the same type as on the source"),

@@ -68,6 +68,7 @@ enum Head {
     /// Like `Txn` or `XaEnd`, plus the binlog position of each change. Sent only to Kafka sinks, which do not need origins.
     Detailed(TxnHead, Option<GtidHead>, DetailsHead),
     Resync(ResyncHead),
+    ReversePosition(String),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -247,6 +248,7 @@ fn head_of(item: &Item) -> Head {
         Item::Scope(change) => Head::Scope {
             json: scope_json(change),
         },
+        Item::ReversePosition(applied) => Head::ReversePosition(applied.to_string()),
     }
 }
 
@@ -308,7 +310,12 @@ fn each_row(item: &Item, take: impl FnMut(&Row)) {
                 rows.iter().for_each(take);
             }
         }
-        Item::Start { .. } | Item::Table { .. } | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {}
+        Item::Start { .. }
+        | Item::Table { .. }
+        | Item::Reset { .. }
+        | Item::Ddl(_)
+        | Item::Scope(_)
+        | Item::ReversePosition(_) => {}
     }
 }
 
@@ -385,6 +392,9 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             is_last: head.is_last,
         }),
         Head::Resync(head) => Item::Resync(Box::new(head.into_step(|length| body.row(length))?)),
+        Head::ReversePosition(text) => {
+            Item::ReversePosition(TransactionSet::parse(&text).map_err(|error| WireError::malformed("a GTID set", error))?)
+        }
         Head::Reset { table } => Item::Reset { table: SchemaId(table) },
         Head::Ddl { json, statement } => Item::Ddl(Box::new(Ddl {
             statement,

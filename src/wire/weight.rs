@@ -61,6 +61,7 @@ pub fn item_bytes(item: &Item) -> usize {
                 range_bytes([&step.chunk.low, &step.chunk.high]) + acknowledged + content
             }
             Item::Reset { .. } => 0,
+            Item::ReversePosition(applied) => applied.to_string().len(),
             Item::Ddl(ddl) => ddl.statement.len() + ddl_json(ddl).len(),
             Item::Scope(change) => scope_json(change).len(),
         }

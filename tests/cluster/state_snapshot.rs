@@ -256,3 +256,33 @@ fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
     cluster.await_rows(servers().target, "2b,3c");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn mirrored_job_without_a_position_resumes_after_a_resync() {
+    let cluster = TestCluster::streaming("mirrorlost", &["t"]);
+    let (job, primary) = (&cluster.job.name, cluster.peers.any());
+    cluster.cli(&["stop", job, "--fence"]);
+    let mut peers = PeerGroup::new("standby");
+    let standby = peers.add("standby", "dc1", &[]);
+    run(
+        standby,
+        &format!(
+            "cluster mirror --from {} --with-passwords --once",
+            primary.data_dir().display()
+        ),
+    );
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.on_target(&[
+        &format!("DROP SCHEMA {}", cluster.schema.meta),
+        "INSERT INTO {}.t VALUES (9, 'x')",
+    ]);
+    assert!(
+        try_run(standby, &format!("resume {job}"))
+            .unwrap_err()
+            .contains("peer resync")
+    );
+    run(standby, &format!("resync {job} --yes"));
+    run(standby, &format!("resume {job}"));
+    cluster.await_rows(servers().target, "1a");
+}

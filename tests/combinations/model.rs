@@ -32,7 +32,8 @@ pub struct TableModel {
     pub is_wider: bool,
     /// The columns that the source has dropped or redefined since the last comparison.
     pub changed_columns: Vec<String>,
-    /// Columns that changed while the job lost its stored definitions. It cannot tell their old form from a wider target's.
+    /// Columns whose change the job has missed, and that may keep their old form: the job has lost its stored definitions, or the
+    /// column has values in rows that the job does not own.
     pub undecidable_columns: Vec<String>,
 }
 

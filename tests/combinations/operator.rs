@@ -1,4 +1,4 @@
-//! An operator who runs a peer, and who answers every stop with the commands that the job suggests and with nothing else.
+//! An operator who runs a peer, and who answers every stop with the commands that the job suggests.
 
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,8 @@ pub struct Operator {
     answered: Vec<String>,
     /// Whether a job has been told in this round to resynchronize all tables, which lets a failed job skip transactions.
     pub may_have_skipped: bool,
+    /// Whether any resynchronization was requested in this round. It may overtake a schema change.
+    pub has_resynced: bool,
 }
 
 impl Operator {
@@ -38,6 +40,7 @@ impl Operator {
             stops: Vec::new(),
             answered: Vec::new(),
             may_have_skipped: false,
+            has_resynced: false,
         }
     }
 
@@ -49,13 +52,27 @@ impl Operator {
         self.note("-- next round");
         self.answered.clear();
         self.may_have_skipped = false;
+        self.has_resynced = false;
     }
 
     pub fn run(&mut self, arguments: &[&str]) -> Outcome {
         let line = format!("peer {}", arguments.join(" "));
         self.note(&line);
+        self.has_resynced |= arguments[0] == "resync";
         self.may_have_skipped |= arguments[0] == "resync" && !arguments.contains(&"--table");
-        let answer = self.peers.any().json(arguments);
+        let mut answer = self.peers.any().json(arguments);
+        if answer
+            .as_ref()
+            .is_err_and(|output| output.contains("one resynchronization at a time"))
+        {
+            // The refusal advises waiting for the other job of the pair.
+            let is_first = arguments[1] == Job::FIRST.name;
+            self.drive(if is_first { Job::REVERSE } else { Job::FIRST }, |status| {
+                status["caught_up"] == true
+            })?;
+            self.note(&line);
+            answer = self.peers.any().json(arguments);
+        }
         answer
             .map(drop)
             .map_err(|output| Failure::Refusal(format!("`{line}`: {output}")))

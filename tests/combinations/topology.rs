@@ -71,6 +71,15 @@ pub struct Job {
     pub target: Site,
 }
 
+impl Job {
+    pub const FIRST: Self = Self::new("a-to-b", Site::A, Site::B);
+    pub const REVERSE: Self = Self::new("b-to-a", Site::B, Site::A);
+
+    const fn new(name: &'static str, source: Site, target: Site) -> Self {
+        Self { name, source, target }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Topology {
     pub kind: Kind,
@@ -96,14 +105,13 @@ impl Topology {
 
     /// The jobs, in the order in which they are submitted and repaired.
     pub fn jobs(&self) -> Vec<Job> {
-        let job = |name, source, target| Job { name, source, target };
         let second = match self.kind {
-            Kind::Shards => Some(job("c-to-b", Site::C, Site::B)),
-            Kind::Pair => Some(job("b-to-a", Site::B, Site::A)),
-            Kind::Chain => Some(job("b-to-c", Site::B, Site::C)),
+            Kind::Shards => Some(Job::new("c-to-b", Site::C, Site::B)),
+            Kind::Pair => Some(Job::REVERSE),
+            Kind::Chain => Some(Job::new("b-to-c", Site::B, Site::C)),
             _ => None,
         };
-        [job("a-to-b", Site::A, Site::B)].into_iter().chain(second).collect()
+        [Job::FIRST].into_iter().chain(second).collect()
     }
 
     pub fn sites(&self) -> &'static [Site] {

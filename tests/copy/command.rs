@@ -313,9 +313,8 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Eve' WHERE id = 1"]);
     assert_output(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
-    user.cluster
-        .run(&user.target, &["UPDATE {}.customers SET name = 'Ann' WHERE id = 1"]);
     assert_output(user.copy(&["--restart"]), 2, &["--existing-table"]);
+    assert_output(user.copy(&["--restart", "--existing-table", "sync"]), 0, &["equal"]);
 
     // The DDL is a view, because new tables can arrive faster than a job on a busy machine creates them.
     for write in [

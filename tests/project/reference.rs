@@ -38,8 +38,8 @@ for a specific file. Every key can change in a job that has never run.
 | live | The change takes effect without stopping the tasks. |
 | restart | Both tasks restart and continue from their position. |
 | copy tables | New and changed tables are [copied](../guides/changing-a-job.md), while the other tables keep replicating. |
-| new copy | The update is refused. Purge the job and submit it again. |
-| refused | The update is refused. Unless the description says otherwise, purge the job or use a different name. |
+| new copy | The update is refused, because the job's progress depends on the old value ([PEER1711](../errors/PEER1711.md)). |
+| refused | The update is refused, unless the description says otherwise. |
 | new job | The file describes a different job. |
 
 Keys that are marked `peer set` can also be changed without the file: `peer set orders link.rate="10 MB/s"`.

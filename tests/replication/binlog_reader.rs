@@ -111,6 +111,7 @@ async fn transaction(reader: &mut BinlogReader, seen: &mut TransactionSet) -> Re
             | ReaderEvent::Acknowledged(_)
             | ReaderEvent::RowsAt(..)
             | ReaderEvent::Xid(_)
+            | ReaderEvent::Statement
             | ReaderEvent::Held { .. }
             | ReaderEvent::Release { .. }
             | ReaderEvent::Prepared { .. }
@@ -554,6 +555,7 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
             | ReaderEvent::Acknowledged(_)
             | ReaderEvent::RowsAt(..)
             | ReaderEvent::Xid(_)
+            | ReaderEvent::Statement
             | ReaderEvent::Changes { .. }
             | ReaderEvent::Commit { .. }
             | ReaderEvent::Held { .. }

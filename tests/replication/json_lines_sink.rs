@@ -222,7 +222,7 @@ impl JsonLines {
                     self.commit(report, &added, self.open.len())?;
                 }
             }
-            Item::Resync(_) | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {
+            Item::Resync(_) | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) | Item::ReversePosition(_) => {
                 let fault = Fault::new(ErrorCode::Unknown(0), "file", item.kind(), "rows", "");
                 return Err(FlowError::from(fault));
             }

@@ -141,3 +141,19 @@ fn target_seeded_from_an_old_backup_gets_the_definition_and_the_difference() {
     cluster.await_rows(servers().target, "1a,2b,3c");
     cluster.cli(&["verify", &cluster.job.name]);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn exchanged_values_of_a_functional_unique_key_are_repaired() {
+    let builder = TestCluster::builder("resyncfunctional").tables(&["t"]);
+    let cluster = builder
+        .columns("id INT PRIMARY KEY, v CHAR(1), UNIQUE ((LOWER(v)))")
+        .one_peer()
+        .start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    cluster.await_caught_up(&["t"]);
+    cluster.on_target(&["DELETE FROM {}.t", "INSERT INTO {}.t VALUES (1, 'b'), (2, 'a')"]);
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.await_rows(servers().target, "1a,2b");
+    cluster.await_same_schema(LIMIT);
+}

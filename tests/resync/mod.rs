@@ -2,6 +2,7 @@
 
 mod in_place;
 mod ownership;
+mod pairs;
 mod recovery;
 
 use serde_json::Value;
@@ -31,5 +32,25 @@ fn fill(table: &str, rows: u32, row: &str) -> String {
     format!(
         "INSERT /*+ SET_VAR(cte_max_recursion_depth = 1M) */ INTO {{}}.{table} \
         WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < {rows}) SELECT {row} FROM s"
+    )
+}
+
+/// Alters `t` as gh-ost does, which omits the rows that violate a new unique key.
+fn alter_online(cluster: &TestCluster, site: usize, clause: &str) {
+    cluster.on_site(
+        site,
+        &[
+            "create /* gh-ost */ table {}._t_gho like {}.t",
+            &format!("alter /* gh-ost */ table {{}}._t_gho {clause}"),
+            "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t order by id",
+            "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+            "drop /* gh-ost */ table {}._t_del",
+        ],
+    );
+}
+
+fn unique_keys(cluster: &TestCluster) -> u64 {
+    cluster.target_number(
+        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND table_name = 't' AND NOT non_unique",
     )
 }

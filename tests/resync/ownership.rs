@@ -1,25 +1,8 @@
 //! Rows, columns and indexes that a job does not own survive a resynchronization.
 
-use super::{await_up_to_date, counts, resync};
+use super::{alter_online, await_up_to_date, counts, resync, unique_keys};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
-
-/// Alters `t` as gh-ost does, which omits the rows that violate a new unique key.
-fn alter_online(cluster: &TestCluster, clause: &str) {
-    cluster.on_source(&[
-        "create /* gh-ost */ table {}._t_gho like {}.t",
-        &format!("alter /* gh-ost */ table {{}}._t_gho {clause}"),
-        "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t order by id",
-        "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
-        "drop /* gh-ost */ table {}._t_del",
-    ]);
-}
-
-fn unique_keys(cluster: &TestCluster) -> u64 {
-    cluster.target_number(
-        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND table_name = 't' AND NOT non_unique",
-    )
-}
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -35,7 +18,7 @@ fn unsafe_change_keeps_truncated_rows_and_target_only_columns_and_indexes() {
     ]);
     cluster.await_rows(servers().target, "1a,2b,3c");
     cluster.on_target(&["UPDATE {}.t SET note = id", "UPDATE {}.t SET v = 'stale' WHERE id = 3"]);
-    alter_online(&cluster, "ADD UNIQUE (v(5))");
+    alter_online(&cluster, 0, "ADD UNIQUE (v(5))");
     let status = cluster.await_progress("the unique key is built", |status| {
         status["caught_up"] == true && unique_keys(&cluster) == 2
     });
@@ -116,53 +99,23 @@ fn rows_saved_by_skipping_one_truncate_are_left() {
 #[test]
 #[ignore = "needs MySQL"]
 fn exchanged_unique_values_are_repaired_without_losing_target_only_columns() {
-    let builder = TestCluster::builder("resyncwider").tables(&["t"]);
-    let cluster = builder.columns("id INT PRIMARY KEY, v CHAR(1) UNIQUE").one_peer().start();
-    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    cluster.await_caught_up(&["t"]);
-    cluster.on_target(&[
-        "ALTER TABLE {}.t ADD note INT",
-        "DELETE FROM {}.t",
-        "INSERT INTO {}.t VALUES (1, 'b', 10), (2, 'a', 20)",
-    ]);
-    resync(&cluster, &cluster.job.name, &[]);
-    cluster.await_rows(servers().target, "1a,2b");
-    assert_eq!(cluster.target_number("SELECT SUM(id * note) FROM {}.t"), 50);
-    assert_eq!(unique_keys(&cluster), 2);
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn pair_keeps_writes_in_transit_and_follows_an_unsafe_change() {
-    let sites = TestCluster::builder("resyncpair").site_tables().one_peer().build();
-    for (from, start) in [(0, "snapshot"), (1, "now")] {
-        let sink = format!("loop = \"guard\"\nreverse_job = \"{}-{from}\"", 1 - from);
-        sites.start_job_from(&sites.site_job_file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
+    for filter in ["", "[filter]\nskip = [\"dml.delete\"]\n"] {
+        let builder = TestCluster::builder("resyncwider").tables(&["t"]);
+        let mut cluster = builder.columns("id INT PRIMARY KEY, v CHAR(1) UNIQUE").one_peer().build();
+        cluster.job.extra = filter.into();
+        cluster.start_job();
+        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+        cluster.await_caught_up(&["t"]);
+        cluster.on_target(&[
+            "ALTER TABLE {}.t ADD note INT",
+            "DELETE FROM {}.t",
+            "INSERT INTO {}.t VALUES (1, 'b', 10), (2, 'a', 20)",
+        ]);
+        resync(&cluster, &cluster.job.name, &[]);
+        cluster.await_rows(servers().target, "1a,2b");
+        assert_eq!(cluster.target_number("SELECT SUM(id * note) FROM {}.t"), 50);
+        assert_eq!(unique_keys(&cluster), 2);
     }
-    sites.on_site(0, &["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'c')"]);
-    sites.settle();
-    sites.cli(&["stop", "1-0", "--fence"]);
-    sites.on_site(
-        1,
-        &[
-            "UPDATE {}.t SET v = 'new' WHERE id = 1",
-            "DELETE FROM {}.t WHERE id = 2",
-            "INSERT INTO {}.t VALUES (5, 'e')",
-            "SET sql_log_bin = 0",
-            "UPDATE {}.t SET v = 'stale' WHERE id = 3",
-            "INSERT INTO {}.t VALUES (6, 'stale')",
-        ],
-    );
-    sites.assert_refused(&["resync", "0-1", "--yes"], "--wins source");
-    resync(&sites, "0-1", &["--wins", "source"]);
-    sites.await_rows(sites.servers[1], "1new,3c,4c,5e");
-    sites.cli(&["resume", "1-0"]);
-    sites.settle();
-
-    alter_online(&sites, "ADD UNIQUE (v(5))");
-    sites.await_rows(sites.servers[1], "1new,3c,5e");
-    sites.settle();
-    assert_eq!(unique_keys(&sites), 2);
 }
 
 #[test]
@@ -231,4 +184,23 @@ fn target_only_column_is_not_overwritten_by_a_new_source_column() {
     cluster.job_command("restart");
     await_up_to_date(&cluster, &cluster.job.name);
     assert_eq!(cluster.target_number("SELECT own FROM {}.t WHERE note IS NULL"), 7);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn rows_of_a_purged_job_are_left_by_the_job_that_shared_its_table() {
+    let cluster = TestCluster::builder("resyncformer").tables(&["t"]).one_peer().start();
+    cluster.on_source(&["CREATE TABLE {}.other LIKE {}.t", "INSERT INTO {}.other VALUES (9, 'z')"]);
+    let name = format!("name = \"{}\"", cluster.job.name);
+    let rule = "table = \"other\"\nto = { table = \"t\" }\nmerge = true";
+    cluster.start_job_from(&cluster.edited_file(&[(&name, "name = \"other\""), ("table = \"t\"", rule)]));
+    cluster.cli(&["purge", "other", "--target", "--yes"]);
+    assert_eq!(counts(&resync(&cluster, &cluster.job.name, &[]), "t"), [0, 0, 1]);
+    cluster.cli(&["verify", &cluster.job.name]);
+
+    // A new table has no other writer's rows.
+    cluster.on_target(&["DROP TABLE {}.t"]);
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z')"]);
+    assert_eq!(counts(&resync(&cluster, &cluster.job.name, &[]), "t"), [0, 1, 0]);
 }

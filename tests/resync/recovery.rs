@@ -54,14 +54,21 @@ fn each_loss_of_progress_needs_its_own_command() {
     let cluster = TestCluster::streaming("resynclost", &["t"]);
     let job = &cluster.job.name;
     for id in [1, 2] {
-        cluster.cli(&["stop", job, "--fence"]);
+        // The first loss is noticed by the running job.
+        if id == 2 {
+            cluster.cli(&["stop", job, "--fence"]);
+        }
         cluster.on_target(&[
             &format!("DROP SCHEMA {}", cluster.schema.meta),
             "INSERT INTO {}.t VALUES (9, 'x')",
         ]);
         cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]);
-        cluster.job_command("resume");
+        if id == 2 {
+            cluster.job_command("resume");
+        }
         cluster.await_failure("PEER1324");
+        let preview = cluster.refusal(&["resync", job, "--dry-run"]);
+        assert!(preview.contains("\"differences\":2"), "{preview}");
         assert_eq!(counts(&resync(&cluster, job, &[]), "t"), [1, 1, 0]);
         cluster.await_caught_up(&["t"]);
     }
@@ -88,4 +95,30 @@ fn dropped_table_and_unlogged_column_are_restored() {
     resync(&cluster, job, &[]);
     cluster.await_caught_up(&["t"]);
     cluster.await_same_schema(LIMIT);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn archive_follows_the_schema_changes_that_it_has_missed() {
+    let builder = TestCluster::builder("resyncmissed").tables(&["t"]).private_source(&[]);
+    let columns = "id INT PRIMARY KEY, v CHAR(1) UNIQUE, at DATETIME(6), old INT NOT NULL";
+    let mut cluster = builder.columns(columns).one_peer().build();
+    cluster.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    cluster.start_job();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', NOW(), 7)", "DELETE FROM {}.t"]);
+    cluster.await_rows(servers().target, "1a");
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    cluster.on_source(&[
+        "ALTER TABLE {}.t DROP old, DROP KEY v, MODIFY at DATETIME, ADD n INT NOT NULL, DROP PRIMARY KEY, ADD PRIMARY KEY (id, v)",
+        "INSERT INTO {}.t VALUES (2, 'b', NOW(), 2), (3, 'b', NOW(), 3)",
+    ]);
+    // An earlier attempt has added the new column, and was killed before its commit.
+    cluster.on_target(&["ALTER TABLE {}.t ADD n INT NOT NULL"]);
+    cluster.purge_source_logs();
+    let preview = cluster.refusal(&["resync", &cluster.job.name, "--dry-run"]);
+    assert!(preview.contains("the source has dropped column `old`"), "{preview}");
+    cluster.job_command("resume");
+    cluster.run_suggested_commands();
+    cluster.await_rows(servers().target, "1a,2b,3b");
+    assert_eq!(cluster.target_number("SELECT SUM(old) FROM {}.t"), 7);
 }

@@ -170,7 +170,7 @@ impl ContinuousVerifier {
             limit: Some(NAMED_MAX),
             ..VerifyRequest::default()
         };
-        let (tables, report) = begin(&self.peer, &self.spec, tables, &copy, order, None)
+        let (tables, report) = begin(&self.peer, &self.job, &self.spec, tables, &copy, order, None)
             .await
             .map_err(|fault| Redactable::from(fault.to_string()))?;
         Ok(KnownTables {
@@ -338,7 +338,7 @@ impl ContinuousVerifier {
         }
         state.pass.order = order.clone();
         let before = (!is_new).then(|| state.pass.clone());
-        let (tables, report) = begin(&self.peer, &self.spec, tables, &copy, order, before)
+        let (tables, report) = begin(&self.peer, &self.job, &self.spec, tables, &copy, order, before)
             .await
             .map_err(|fault| Redactable::from(fault.to_string()))?;
         info!(job = %self.job, rows = estimate, rate, is_new, "full comparison started");

@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::core::ids::JobId;
-use crate::core::job::status::SinkPhase;
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::{TableResult, VerifyReport};
 use crate::flow::error::FlowError;
@@ -76,7 +75,7 @@ async fn resync(peer: &PeerHandle, job: &JobId, tables: Vec<TableName>) -> Resul
         let spec = peer.record(&job.name).and_then(|record| record.job_spec()).ok_or(STOPPED)?;
         let report = peer.reports().ask(&job.name, peer.node()).await;
         let sink = report.and_then(|report| report.sink).ok_or(STOPPED)?;
-        if sink.scope == spec.scope().digest() && sink.phase == SinkPhase::Streaming {
+        if sink.has_copied(&spec.scope()) {
             return Ok(());
         }
     }

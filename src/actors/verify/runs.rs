@@ -26,11 +26,11 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName, NodeId};
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, MysqlSink, Task, address};
 use crate::core::job::status::SinkStatus;
 use crate::core::member::require_link;
 use crate::core::placement::summary::JobRankings;
-use crate::core::resync::ownership::{OtherWriters, OwnedRows, skips_writes};
+use crate::core::resync::ownership::{OtherWriters, OwnedRows, assume_unknown_history, skips_writes};
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::report::ExtraRows;
@@ -166,19 +166,33 @@ impl Verifications {
     ) -> Result<RowsResponse, Error> {
         let server = spec.source.endpoint.at(server);
         credentials::permit(spec, Task::Source)?;
-        credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
-        if *rows != RowsRequest::TableNames {
+        if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
+            credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
             return self.digesters.answer(&server, table, rows).await;
         }
         let mut session = session::connect(&server).await?;
-        let chosen = tables::chosen(&mut session, spec).await?.map_err(tables::first)?;
-        let executed = positions::executed_in_every_form(&mut session).await?;
+        let mut answer = RowsResponse::default();
+        if *rows == RowsRequest::Definitions {
+            answer.definitions = tables::resolved(&mut session, spec).await?;
+        } else {
+            let chosen = tables::chosen(&mut session, spec).await?.map_err(tables::first)?;
+            answer.tables = chosen.into_iter().map(|table| table.name).collect();
+        }
+        answer.executed = positions::executed_in_every_form(&mut session).await?;
         session.close().await;
-        Ok(RowsResponse {
-            tables: chosen.into_iter().map(|table| table.name).collect(),
-            executed,
-            ..RowsResponse::default()
-        })
+        Ok(answer)
+    }
+
+    /// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
+    async fn unrecorded_tables(&self, peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Fault> {
+        let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
+        let answer = self.query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
+        let fault = |error: FlowError| Fault::new(error.code(), "source", error.message(), "", error.fix());
+        let mut tables = answer.map_err(fault)?.definitions;
+        for table in &mut tables {
+            assume_unknown_history(table, sink.skips_truncate() || sink.existing_table == ExistingTable::Merge);
+        }
+        Ok(tables)
     }
 
     async fn handle_locally(
@@ -225,16 +239,18 @@ impl Verifications {
         }
         let sink = spec.require_mysql("`peer verify`")?;
         let target = Ownership::new(sink);
-        let (tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
+        let (mut tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
         let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
         if !is_comparable(peer, &job.name, &order).await {
             return Err(not_running(&job.name));
         }
+        if tables.is_empty() && is_finished {
+            tables = self.unrecorded_tables(peer, spec, sink).await?;
+        }
         if tables.is_empty() {
             let found = "the target has no record of the job's tables".into();
             let fix = format!(
-                "check the names in `peer show {}`, or wait until the job has started. If the target has lost the job's progress, \
-                 nothing can be compared before a resynchronization, so back up the target tables first",
+                "check the names in `peer show {}`, or wait until the job has started",
                 job.name
             )
             .into();
@@ -256,7 +272,7 @@ impl Verifications {
         }
         credentials::permit(spec, Task::Sink).map_err(|error| error.fault())?;
         let before = read_report(&target, &job).await?;
-        let (tables, report) = begin(peer, spec, tables, &copy, order, before).await?;
+        let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
         let (sender, receiver) = watch::channel(report.clone());
         let stop = CancellationToken::new();
         let comparison = Comparison {
@@ -284,6 +300,8 @@ impl Verifications {
             report: sender.clone(),
         };
         info!(job = %job, tables = report.tables.len(), "comparison started");
+        // The differences of a job that does not run include the changes that it has yet to apply.
+        let is_preview = is_finished && report.order.repair == Repair::Dry;
         let known = self.clone();
         let peer = peer.clone();
         tokio::spawn(async move {
@@ -295,7 +313,9 @@ impl Verifications {
                     .lock()
                     .retain(|_, comparison| !comparison.report.same_channel(&ended));
             }
-            publish_verdict(&peer, &job, &ended).await;
+            if !is_preview {
+                publish_verdict(&peer, &job, &ended).await;
+            }
         });
         Ok(report)
     }
@@ -409,13 +429,15 @@ async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Resul
     let query_source = args.query_source.clone();
     let applied = args.applied.clone();
     let report = args.report.clone();
-    let first = args.tables.first().cloned();
+    let compared = args.tables.clone();
     comparison::run(args).await?;
-    let Some(first) = first.filter(|_| report.borrow().order.tables.is_empty()) else {
+    let Some(first) = compared.first().cloned().filter(|_| report.borrow().order.tables.is_empty()) else {
         return Ok(());
     };
     let unknown = async |selected: Vec<TableName>| {
-        let known: BTreeSet<_> = target.tables(job).await?.0.into_iter().map(|table| table.name).collect();
+        let stored = target.tables(job).await?.0;
+        let known = stored.iter().chain(compared.iter().map(AsRef::as_ref));
+        let known: BTreeSet<_> = known.map(|table| &table.name).collect();
         Ok::<_, FlowError>(selected.into_iter().filter(|name| !known.contains(name)).collect::<Vec<_>>())
     };
     let selected = query_source(first, RowsRequest::TableNames).await?;
@@ -450,6 +472,7 @@ async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSp
 /// Returns the job's tables in comparison order, and the initial report for a new or resumed comparison.
 pub(super) async fn begin(
     peer: &PeerHandle,
+    job: &JobId,
     spec: &JobSpec,
     tables: Vec<TableSchema>,
     copy: &[CopyRow],
@@ -474,6 +497,8 @@ pub(super) async fn begin(
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
     let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
+    let target = Ownership::new(spec.require_mysql("`peer verify`")?);
+    let shared = target.shared_tables(job).await.map_err(|error| error.fault())?;
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
     let resumed = before.filter(|before| !before.is_done && before.order == order);
@@ -493,6 +518,7 @@ pub(super) async fn begin(
         });
         let others: Vec<bool> = (siblings.map(|(_, is_merged)| *is_merged))
             .chain(foreign.map(|writer| writer.is_merged))
+            .chain(shared.get(target).copied())
             .collect();
         let extra_rows = match OwnedRows::new(table, OtherWriters::new(table, &others, spec.has_loop_guard())) {
             OwnedRows::All => ExtraRows::All,
@@ -612,7 +638,7 @@ async fn store_report(target: &Ownership, job: &JobId, report: &VerifyReport) ->
     if let Err(error) = &kept {
         warn!(job = %job, %error, "cannot save the comparison report on the target");
     }
-    kept.is_ok()
+    kept.unwrap_or(false)
 }
 
 async fn read_report(target: &Ownership, job: &JobId) -> Result<Option<VerifyReport>, Fault> {

@@ -23,6 +23,7 @@ use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::ownership::fence::FenceRow;
+use crate::core::scope::job_scope::LOST_PROGRESS;
 
 /// Pause a job temporarily, until it is resumed
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -93,7 +94,9 @@ impl Resume {
 /// the job is not mirrored.
 async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<TargetView>, CommandError> {
     let Some(from) = record.mirrored_from() else { return Ok(None) };
-    let sink = parse_stored_spec(record)?.sink.kind;
+    let spec = parse_stored_spec(record)?;
+    let may_recover = spec.resyncs.get(LOST_PROGRESS) == Some(&record.claimed_epoch().0);
+    let sink = spec.sink.kind;
     let failed = |error| target_error(&record.name, &sink, "the job is still stopped", ("resume", ""), error);
     let obstacle = match read_fence(&record.job_id(), &sink).await.map_err(failed)? {
         Some(fence) if fence.owner_name == FenceRow::RETIRED || from.is_switching && fence.instance != *record.instance() => {
@@ -103,9 +106,10 @@ async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<
                  --adopt, and resume the job again",
             ))
         }
-        None if from.has_begun => Some((
+        None if from.has_begun && !may_recover => Some((
             "the job has run in the other cluster, but its target has no position for it",
-            "check that the target is still the same server; to start over, purge the job and submit it again",
+            "check that the target is still the same server. To make it equal to the source, run `peer resync` for the job, and \
+             resume the job again",
         )),
         _ => None,
     };

@@ -256,7 +256,10 @@ fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
             ),
             _ => (
                 "the settings that were in effect when the job's progress was recorded on the target",
-                format!("run `peer purge {job}` and submit the job again, or give the job another name"),
+                format!(
+                    "keep the old value; to make the target equal to the source, run `peer resync {job}`. If you need the new value, \
+                     replace the job with a new one. For MySQL, existing_table = \"sync\" lets that job send only the rows that differ"
+                ),
             ),
         };
         Fault::new(
@@ -650,7 +653,7 @@ mod tests {
             let codes: Vec<ErrorCode> = found.iter().map(|fault| fault.code).collect();
             assert_eq!(codes, [ErrorCode::IncompatibleUpdate, ErrorCode::IncompatibleUpdate]);
             assert!(
-                found[0].found.contains("meta_schema") && found[1].fix.contains("peer purge orders"),
+                found[0].found.contains("meta_schema") && found[1].fix.contains("peer resync orders"),
                 "{found:?}"
             );
         }

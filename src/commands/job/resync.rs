@@ -23,6 +23,7 @@ use crate::core::check::overlap::JobTableInfo;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
+use crate::core::job::record::HoldKind;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::selection::choose_one;
@@ -143,6 +144,7 @@ impl PeerCommand for Resync {
         let spec = parse_stored_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
         faults.extend(self.wins.is_none().then(|| winner_required(&spec)).flatten());
+        faults.extend(reverse_job_fault(peer, &spec).await);
         Faults(faults).or(()).map_err(CommandError::invalid)?;
         next_version(peer, &self.job, JobTableChange::Resync(self.tables)).await
     }
@@ -165,6 +167,51 @@ fn winner_required(spec: &JobSpec) -> Option<Fault> {
             format!("run `peer resync {} --wins source`. {in_transit}", spec.name),
         )
     })
+}
+
+/// Returns a fault if the job's source lacks rows of the other site that the sink could not recognize as being on their way. The
+/// resynchronization would delete them there.
+async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Fault> {
+    let name = spec.sink.as_mysql()?.reverse_job.as_ref()?;
+    let record = peer.record(name)?;
+    let reverse = record.job_spec()?;
+    let claim = record.claim.as_ref()?;
+    let sink = peer.reports().ask(name, &claim.owner).await.and_then(|report| report.sink);
+    let has_failed = record.holds.values().any(|hold| hold.kind == HoldKind::Failed);
+    let is_resyncing = if record
+        .holds
+        .values()
+        .any(|hold| hold.kind.is_manual() && hold.cause.is_none())
+    {
+        false
+    } else if record.holds.is_empty() {
+        !sink.as_ref().is_some_and(|sink| sink.has_copied(&reverse.scope()))
+    } else {
+        claim.last.as_ref().is_some_and(|last| last.is_copying)
+    };
+    let (found, expected, fix) = if is_resyncing && !reverse.resyncs.is_empty() {
+        (
+            "is not known to have finished its own resynchronization",
+            "one resynchronization at a time, because each would undo the other",
+            format!("let {name} finish first. To let this job's source win instead, run `peer stop {name}` first"),
+        )
+    } else if reverse.source.relay_bytes.is_some() && !has_failed && !sink.is_some_and(|sink| sink.caught_up) {
+        (
+            "is not up to date, and may hold changes in its relay log that the target's binary log has lost",
+            "a reverse job that is up to date",
+            format!("wait until {name} is up to date"),
+        )
+    } else {
+        return None;
+    };
+    let found = format!("its reverse job {name} {found}");
+    Some(Fault::new(
+        ErrorCode::SharedTableResync,
+        format!("job {}", spec.name),
+        found,
+        expected,
+        fix,
+    ))
 }
 
 /// Returns a fault if an update from `before` to `next` would resynchronize a table without regard for changes that are on their way

@@ -539,6 +539,7 @@ mod tests {
                     source: "shop.t".into(),
                     target: "shop.t".into(),
                     is_merged: false,
+                    is_hidden: false,
                     rows: RowSubset::default(),
                     certainty: overlap::Certainty::Writes,
                 },

@@ -78,9 +78,12 @@ pub struct OverlappingTable {
     pub target: String,
     pub rows: RowSubset,
     pub certainty: Certainty,
-    /// Whether the other job declares that the merged tables have disjoint keys. The declaration covers both jobs.
+    /// Whether the other job declares that the merged tables have disjoint keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_merged: bool,
+    /// Whether the two jobs have different meta schemas, so that their sinks do not see each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,10 +100,9 @@ pub enum Certainty {
 /// Returns the tables and patterns in another job's spec that map to the same target tables as `own`, the tables of `spec`.
 pub(crate) fn overlaps_with_job(spec: &JobSpec, other: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
     let mut writers: Vec<OverlappingTable> = own.iter().flat_map(|table| writers_into(other, &table.target)).collect();
-    // A sink does not see the key ranges of another meta schema, and would take that job's rows for its own.
     let [meta, other_meta] = [spec, other].map(|job| job.sink.as_mysql().map(|sink| sink.meta_schema.as_str()));
-    for writer in writers.iter_mut().filter(|_| meta != other_meta) {
-        writer.rows = RowSubset::default();
+    for writer in &mut writers {
+        writer.is_hidden = meta != other_meta;
     }
     writers.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     writers.dedup();
@@ -145,6 +147,7 @@ fn writers_into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
             rows: RowSubset::from_selected(&chosen),
             certainty,
             is_merged: rule.merge,
+            is_hidden: false,
         }));
     }
     writers
@@ -217,13 +220,18 @@ fn collisions<'a>(
                 _ if sure_jobs.contains(writer.job.as_str()) => continue,
                 _ => &mut doubtful,
             };
-            if may_collide(
-                table.is_merged || writer.is_merged,
-                &table.rows,
-                table.key.as_deref(),
-                &writer.rows,
-            ) && reported.insert(describe_writer(writer, &JobPattern::default()))
-            {
+            let is_clash = if writer.is_hidden {
+                // A sink that does not know of the other would take its rows for its own.
+                !(table.is_merged && writer.is_merged)
+            } else {
+                may_collide(
+                    table.is_merged || writer.is_merged,
+                    &table.rows,
+                    table.key.as_deref(),
+                    &writer.rows,
+                )
+            };
+            if is_clash && reported.insert(describe_writer(writer, &JobPattern::default())) {
                 found.push(*writer);
             }
         }
@@ -247,8 +255,8 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible:
         "only one job per target table, unless the keys that the jobs write cannot collide",
         format!(
             "rename the tables with `to`, or restrict the key range with `where` in both jobs. If you know that the keys never \
-             overlap, set merge = true in both jobs' [[tables]] entries instead. If the other job is no longer needed, run `peer \
-             purge {}`",
+             overlap, set merge = true in both jobs' [[tables]] entries instead; jobs with different meta schemas always need \
+             that. If the other job is no longer needed, run `peer purge {}`",
             visible.reveal(&first.job, &first.job)
         ),
     ))
@@ -364,6 +372,24 @@ pub(crate) mod tests {
         assert_eq!(overlap_finding(vec![merged], &high).0, Severity::Ok);
         let by_another = old(rule("shop", "orders", "", "n >= 10"));
         assert_eq!(reported("n < 10", &by_another).0, Severity::Fail, "n is no part of the key");
+    }
+
+    #[test]
+    fn jobs_with_different_meta_schemas_must_both_declare_merge() {
+        let shard = |name, filter, merge| {
+            let plain = rule("shop", "orders", "", filter);
+            job(name, vec![TableRule { merge, ..plain }], vec![])
+        };
+        for (own, other) in [(false, false), (true, false), (false, true), (true, true)] {
+            let new = shard("new", "id < 10", own);
+            let mut old = shard("old", "id >= 10", other);
+            if let SinkSpec::Mysql(sink) = &mut old.sink.kind {
+                sink.meta_schema = "other".into();
+            }
+            let tables = JobTableInfo::named(&new);
+            let found = findings(&tables, &overlaps_with_job(&new, &old, &tables), &JobPattern::default());
+            assert_eq!(found[0].severity == Severity::Ok, own && other, "{found:?}");
+        }
     }
 
     #[test]

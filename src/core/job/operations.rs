@@ -197,8 +197,9 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
         if errors().any(|error| NEEDS_NEW_POSITION.contains(&error.code) || error.remedy == Some(Remedy::Resync)) {
             requests.push((NEW_POSITION.into(), version));
         }
-        if causes.contains(&ErrorCode::ProgressLost) {
-            requests.push((LOST_PROGRESS.into(), record.claim.as_ref().map_or(0, |claim| claim.epoch.0)));
+        // The permission expires with the next epoch, which a running job may never reach.
+        if !record.holds.is_empty() {
+            requests.push((LOST_PROGRESS.into(), record.claimed_epoch().0));
         }
     }
     if let Some(fields) = spec.as_object_mut() {

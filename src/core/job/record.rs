@@ -272,6 +272,9 @@ pub struct LastProgress {
     /// `server_uuid` of that target.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target_uuid: String,
+    /// Whether a table had yet to be copied or resynchronized.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_copying: bool,
 }
 
 /// Maximum length of the GTID text in a record, which every peer stores and sends.
@@ -290,6 +293,7 @@ impl LastProgress {
             binlog_pos: status.binlog_pos,
             seq: status.seq,
             target_uuid: target_uuid.to_owned(),
+            is_copying: status.tables.iter().any(|table| table.state != "done"),
         })
     }
 
@@ -372,6 +376,11 @@ impl JobRecord {
     /// Returns the job's state in the cluster that runs it; `None` unless `peer cluster mirror` maintains this job.
     pub fn mirrored_from(&self) -> Option<&MirroredFrom> {
         self.holds.values().find_map(|hold| hold.mirror.as_ref())
+    }
+
+    /// The epoch of the job's last owner in this cluster; 0 if it has had none.
+    pub fn claimed_epoch(&self) -> Epoch {
+        self.claim.as_ref().map_or(Epoch(0), |claim| claim.epoch)
     }
 
     /// Returns a digest that changes whenever a hold is added or lifted, or the name is reused for another job.

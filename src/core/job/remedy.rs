@@ -50,7 +50,16 @@ impl Remedy {
         };
         let commands = self.commands(record);
         let quoted = commands.iter().map(|arguments| format!("`peer {}`", arguments.join(" ")));
-        (!commands.is_empty()).then(|| format!("{purpose}, run {}", quoted.format(" and then ")))
+        let spec = record.job_spec()?;
+        let reverse_job = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref());
+        let choice = match reverse_job {
+            _ if *self == Self::Approve || spec.sink.as_mysql().is_none() => String::new(),
+            Some(job) => {
+                format!(". This job's source then wins. To let the other site win, first run `peer resync {job} --wins source`")
+            }
+            None => ". To see first which rows would be deleted or changed, use `--dry-run` instead of `--yes`".to_owned(),
+        };
+        (!commands.is_empty()).then(|| format!("{purpose}, run {}{choice}", quoted.format(" and then ")))
     }
 }
 

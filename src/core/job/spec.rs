@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::choice::choice;
-use crate::core::ddl::policy::DdlPolicy;
+use crate::core::ddl::policy::{DdlAction, DdlPolicy};
 use crate::core::default_value::is_default;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -21,6 +21,7 @@ use crate::core::scope::job_scope::JobScope;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::Selection;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::ContinuousSpec;
@@ -364,6 +365,12 @@ pub struct MysqlSink {
     /// The column that `on_conflict = "newest"` uses to decide which row is newer; `None` if commit times alone decide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_column: Option<String>,
+}
+
+impl MysqlSink {
+    pub(crate) fn skips_truncate(&self) -> bool {
+        self.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

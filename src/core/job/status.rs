@@ -15,6 +15,7 @@ use crate::core::ids::{Epoch, NodeId, Seq};
 use crate::core::job::remedy::Remedy;
 use crate::core::link::wait_clock::WaitTime;
 use crate::core::redactable::Redactable;
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::verify::continuous::ContinuousReport;
@@ -164,6 +165,13 @@ pub struct SinkStatus {
     /// the job still lags.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_recovered: bool,
+}
+
+impl SinkStatus {
+    /// Whether the target has all tables of `scope`, and all resynchronizations that it requests have ended.
+    pub(crate) fn has_copied(&self, scope: &JobScope) -> bool {
+        self.scope == scope.digest() && self.phase == SinkPhase::Streaming
+    }
 }
 
 /// A long-running operation.

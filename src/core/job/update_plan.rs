@@ -92,7 +92,7 @@ pub(crate) enum Impact {
     Restart,
     /// New and changed tables are copied, while all other tables keep streaming.
     CopyTables,
-    /// The change invalidates the data on the target. It is rejected, because a new copy requires purging the job first.
+    /// The change invalidates the data on the target. It is rejected, because it describes a different job.
     NewCopy,
     Refused,
 }
@@ -171,8 +171,7 @@ fn kafka_impact(path: &str, old: &Value, new: &Value, standing: UpdateBase) -> O
     }
     (is_below(path, "sink.records") && moves_keys && standing != UpdateBase::Fresh).then_some((
         Impact::NewCopy,
-        "new records would have different keys, partitions or topics than earlier records of the same rows: purge the job and \
-         submit it again",
+        "new records would have different keys, partitions or topics than earlier records of the same rows",
     ))
 }
 
@@ -264,7 +263,7 @@ fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
         ),
         _ if NEW_COPY.iter().any(|fixed| path.starts_with(fixed)) => (
             Impact::NewCopy,
-            "the data on the target was written with the old value: purge the job and submit it again",
+            "the job's progress on the target was recorded with the old value",
         ),
         _ if affects_scope(path) => (
             Impact::CopyTables,

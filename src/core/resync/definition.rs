@@ -4,8 +4,10 @@
 
 use crate::core::resync::ownership::{OtherWriters, TableOwnership};
 use crate::core::schema::TableDefinition;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{Likeness, column_likeness, index_likeness};
 use crate::core::schema::index::Index;
+use crate::core::sql::name::has_name;
 use crate::core::table::compatibility::{can_store, column_difference};
 use crate::core::table::schema::{Column, TableSchema};
 
@@ -41,40 +43,74 @@ fn is_same(one: &Index, other: &Index) -> bool {
 
 /// Returns the two sides of the change that gives the table `current` everything in `wanted`. `known` is the definition that the job
 /// gave the table earlier, if any. What only `known` has is dropped, unless it may hold the values of rows that the job does not own.
+/// `shards` are the definitions that other source tables give the same table.
 pub(crate) fn alignment(
     known: Option<&TableDefinition>,
     wanted: &TableDefinition,
     current: &TableDefinition,
     ownership: &TableOwnership,
+    shards: &[TableDefinition],
 ) -> (TableDefinition, TableDefinition) {
+    let is_shared = matches!(ownership.writers, OtherWriters::DisjointShards | OtherWriters::Unknown);
     let droppable = known.filter(|_| ownership.has_all_rows());
     let mut before = droppable.unwrap_or(wanted).clone();
     let mut after = wanted.clone();
 
-    let is_own = |name: &str| wanted.column(name).is_some() || before.column(name).is_some();
-    before.columns = current.columns.iter().filter(|own| is_own(&own.name)).cloned().collect();
     let found = Column::all(current);
+    let key_columns: Vec<String> = wanted
+        .row_key()
+        .into_iter()
+        .flat_map(Index::columns)
+        .map(str::to_owned)
+        .collect();
     for (column, needed) in after.columns.iter_mut().zip(Column::all(wanted)) {
         let Some(at) = found.iter().position(|own| own.name.eq_ignore_ascii_case(&needed.name)) else {
             continue;
         };
         let own = &current.columns[at];
-        let is_changed_on_source = droppable
-            .and_then(|known| known.column(&column.name))
-            .is_some_and(|old| column_likeness(old, column) == Likeness::Different);
-        // A column that was widened on the target stays so. No value is rounded that the source cannot restore.
-        if column_likeness(own, column) != Likeness::Different
-            || !is_changed_on_source && column_difference(&needed, &found[at]).is_none()
-            || !ownership.has_all_rows() && !can_store(&needed.kind, &found[at].kind)
-        {
+        let old = known.and_then(|known| known.column(&column.name));
+        let is_changed_on_source = old.is_some_and(|old| column_likeness(old, column) == Likeness::Different);
+        let is_usable = column_difference(&needed, &found[at]).is_none();
+        let is_kept = if ownership.has_all_rows() {
+            // A column that was widened on the target stays so.
+            is_usable && !is_changed_on_source
+        } else {
+            // Values that the source cannot restore are converted only as its own statement would have converted them.
+            let is_lossless = can_store(&needed.kind, &found[at].kind);
+            is_usable || !is_lossless && (ownership.writers != OtherWriters::None || !is_changed_on_source)
+        };
+        if is_kept || column_likeness(own, column) != Likeness::Different {
             column.clone_from(own);
         }
+        if has_name(&key_columns, &column.name) {
+            column.is_nullable = false;
+            column.default.take_if(|default| *default == ColumnDefault::Null);
+        }
     }
+    // A dropped column that keeps its values must let new rows omit it.
+    for name in current.required_columns().iter().filter(|_| droppable.is_none()) {
+        let is_dropped = wanted.column(name).is_none() && known.is_some_and(|known| known.column(name).is_some());
+        let own = current.column(name).filter(|_| is_dropped);
+        after.columns.extend(own.map(|own| ColumnDefinition {
+            is_nullable: true,
+            ..own.clone()
+        }));
+    }
+    let is_own = |name: &str| after.column(name).is_some() || before.column(name).is_some();
+    before.columns = current.columns.iter().filter(|own| is_own(&own.name)).cloned().collect();
 
-    let is_own = |name: &str| wanted.index(name).is_some() || before.index(name).is_some();
-    before.indexes = current.indexes.iter().filter(|own| is_own(&own.name)).cloned().collect();
-    if matches!(ownership.writers, OtherWriters::DisjointShards | OtherWriters::Unknown) {
-        after.indexes.clone_from(&before.indexes);
+    // Other writers may still need a plain index that the source has dropped, but a unique key would reject the source's rows.
+    let was_given = |index: &Index| known.is_some_and(|known| known.index(&index.name).is_some());
+    let is_own = |own: &&Index| wanted.index(&own.name).is_some() || was_given(own) && (own.is_unique() || !is_shared);
+    before.indexes = current.indexes.iter().filter(is_own).cloned().collect();
+    if is_shared {
+        // Unique keys are built together, and only if every writer is known to have them.
+        let mut missing = (wanted.indexes.iter()).filter(|index| index.is_unique() && current.index(&index.name).is_none());
+        let knows_writers = !shards.is_empty() || ownership.writers == OtherWriters::DisjointShards;
+        let adds_unique = knows_writers && missing.all(|index| shards.iter().all(|shard| shard.index(&index.name).is_some()));
+        let is_agreed = |index: &Index| adds_unique || !index.is_unique();
+        let shared = |index: &Index| current.index(&index.name).or(is_agreed(index).then_some(index)).cloned();
+        after.indexes = wanted.indexes.iter().filter_map(shared).collect();
     }
     let row_key = wanted.row_key().map(|index| &index.name);
     let has_alias = |index: &Index| {

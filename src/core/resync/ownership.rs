@@ -3,6 +3,7 @@
 
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::schema::TableDefinition;
+use crate::core::scope::fan_in::RowSubset;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableSchema;
 
@@ -102,6 +103,14 @@ impl TableOwnership {
     pub(crate) fn has_all_columns(&self) -> bool {
         self.foreign_columns.is_empty()
     }
+}
+
+/// Records what a job must assume about a target table that it finds with rows of unknown origin. `may_keep_rows` says whether the job's
+/// settings could have saved rows that the source has lost.
+pub(crate) fn assume_unknown_history(table: &mut TableSchema, may_keep_rows: bool) {
+    table.state.keeps_rows = may_keep_rows;
+    // The rows outside a key range may belong to a shard whose job has not started yet, or has lost its progress too.
+    table.state.was_shared |= RowSubset::from_table(table).restricts(&table.on_target().key_names());
 }
 
 /// Returns a filter as a condition on the target table; `None` if the target lacks one of its columns, or has it under another name.

@@ -19,8 +19,8 @@ pub const ALL_TABLES: &str = "*";
 /// The key in `resyncs` of the last request for all tables that also gave up the job's position.
 pub const NEW_POSITION: &str = "*position";
 
-/// The key in `resyncs` of the last request that was made after the target had lost the job's progress. Its value is the epoch at that
-/// time, not a version, so that the request does not also cover a later loss.
+/// The key in `resyncs` of the last request that was made while the job was not running, which lets it recover from lost progress.
+/// Its value is the epoch at that time, not a version, so that the request does not also cover a later loss.
 pub const LOST_PROGRESS: &str = "*progress";
 
 /// Whether a job may leave its position for the source's current one.

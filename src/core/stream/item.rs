@@ -111,6 +111,8 @@ pub enum Item {
     Ddl(Box<Ddl>),
     /// The job's scope changes at this point. This is the last item of a stream.
     Scope(Box<ScopeChange>),
+    /// The transactions that the job's `reverse_job` had applied when the stream began, which may be after the stream's position.
+    ReversePosition(TransactionSet),
 }
 
 impl Item {
@@ -125,6 +127,7 @@ impl Item {
             Self::Reset { .. } => "a reset",
             Self::Ddl(_) => "a schema change",
             Self::Scope(_) => "a change of the job's tables",
+            Self::ReversePosition(_) => "the position of the reverse job",
         }
     }
 }

@@ -30,6 +30,8 @@ pub enum ReaderEvent {
     RowsAt(LogAuthor, RowLocation),
     /// The XID with which the open transaction is about to commit. Sent only for a sink that publishes log details.
     Xid(u64),
+    /// An application has run a statement that may have changed tables in scope. Sent only by a reader that observes.
+    Statement,
     /// The next changes of the open transaction; never empty. A MySQL reader sends one batch per rows event. An event is at
     /// most 8 KiB, unless a single row is larger or the server's `binlog_row_event_max_size` was raised.
     Changes {

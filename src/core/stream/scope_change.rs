@@ -29,7 +29,7 @@ impl AffectedTables {
     /// scope.
     ///
     /// A table that is missing on the target is not copied if both scopes select it identically, because its `CREATE TABLE`
-    /// was skipped or comes later in the stream. Tables that receive unlogged cascades from a copied table are copied after
+    /// was skipped or comes later in the stream. Tables that receive cascades from a copied table are copied after
     /// that table.
     pub(crate) fn new(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
         let mut concerned = Self::default();
@@ -50,14 +50,13 @@ impl AffectedTables {
         concerned
     }
 
-    /// Adds the tables that receive unlogged cascades from a copied table, directly or indirectly, to the tables to copy. The
-    /// loop terminates because each table is added at most once.
+    /// Adds the tables that receive cascades from a copied table, directly or indirectly, to the tables to copy. Even a source that
+    /// logs its cascades omits those of the changes that it has received by replication.
     fn add_children(&mut self, known: &[TableSchema]) {
         loop {
             let is_child = |table: &&TableSchema| {
                 let is_concerned = self.copied.contains(&table.name) || self.leaving.contains(&table.name);
-                let mut parents = table.cascades.iter().filter(|cascade| cascade.is_unlogged);
-                !is_concerned && parents.any(|cascade| self.copied.contains(&cascade.parent))
+                !is_concerned && table.cascades.iter().any(|cascade| self.copied.contains(&cascade.parent))
             };
             let children: Vec<TableName> = known.iter().filter(is_child).map(|table| table.name.clone()).collect();
             if children.is_empty() {
@@ -204,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn copying_a_parent_includes_its_children_if_cascades_are_not_logged() {
+    fn copying_a_parent_includes_its_children() {
         let child = |of: &str, parent: &str, is_unlogged| TableSchema {
             cascades: vec![Cascade {
                 constraint: "c".into(),
@@ -222,7 +221,7 @@ mod tests {
         ];
         let all = ["grandchild", "parent", "child", "logged"];
         let concerned = AffectedTables::new(&scope(&all, &[]), &scope(&all, &["parent"]), &known, &[]);
-        assert_eq!(names(&concerned.copied), ["parent", "child", "grandchild"]);
+        assert_eq!(names(&concerned.copied), ["parent", "child", "logged", "grandchild"]);
         assert!(concerned.leaving.is_empty());
     }
 

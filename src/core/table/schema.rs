@@ -96,6 +96,9 @@ pub struct TableState {
     /// Whether another source table has been replicated into the same target table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_shared: bool,
+    /// Whether an operator asked for the table's last resynchronization, as opposed to a schema change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_resync_requested: bool,
     /// The indexes that only the target has, and that its staging table must therefore get too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign_indexes: Vec<String>,

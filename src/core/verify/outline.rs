@@ -111,6 +111,30 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
     found
 }
 
+/// Describes the columns that the source has dropped or redefined since the job's position, after which the rows cannot be compared.
+pub(crate) fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> Vec<String> {
+    let Some(now) = &source.definition else { return Vec::new() };
+    let omitted = table.omitted_columns();
+    let describe = |old: &ColumnDefinition| {
+        let change = match now.column(&old.name) {
+            None => "dropped",
+            Some(new) if new.data_type != old.data_type => "changed the type of",
+            Some(_) => return None,
+        };
+        Some(format!(
+            "the source has {change} column `{}`, so the rows are not compared; a resynchronization does the same on the target if \
+             the job owns all rows",
+            old.name
+        ))
+    };
+    let replicated = table
+        .definition
+        .columns
+        .iter()
+        .filter(|column| !omitted.contains(&column.name));
+    replicated.filter_map(describe).collect()
+}
+
 /// Whether the target still stores and accepts exactly the source's rows, or the difference is not certain.
 fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
     let is_merged = table.map.as_ref().is_some_and(|map| map.merge);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::TableName;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::outline::TableOutline;
 
 /// Maximum keys in one question. Each key becomes a separate condition.
@@ -55,6 +55,8 @@ pub enum RowsRequest {
     KeyOrder,
     /// The tables that the job selects. This question does not concern a particular table.
     TableNames,
+    /// Like `TableNames`, but requests the current definitions, each with its mapping.
+    Definitions,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +74,8 @@ pub struct RowsResponse {
     pub outline: Option<TableOutline>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableName>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub definitions: Vec<TableSchema>,
     /// The answer to `KeyOrder`. Two servers are known to sort the key alike if their answers are equal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<String>,

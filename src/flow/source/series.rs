@@ -44,6 +44,7 @@ impl ReaderSeries {
                 | ReaderEvent::Acknowledged(_)
                 | ReaderEvent::RowsAt(..)
                 | ReaderEvent::Xid(_)
+                | ReaderEvent::Statement
                 | ReaderEvent::Held { .. }
                 | ReaderEvent::Release { .. }
                 | ReaderEvent::Prepared { .. }

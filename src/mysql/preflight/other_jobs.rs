@@ -127,6 +127,7 @@ async fn writers_in_schema(
                 .is_ok_and(|table| JobTableInfo::from_table(table).is_merged),
             rows: definition.map_or_else(|_| RowSubset::default(), |table| RowSubset::from_table(&table)),
             certainty: if is_ours { Certainty::Writes } else { Certainty::Elsewhere },
+            is_hidden: !is_ours,
         });
     }
     Some(writers)

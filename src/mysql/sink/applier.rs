@@ -81,6 +81,7 @@ impl<'a> Applier<'a> {
             .for_each(|sink| target.tables().set_spec(sink));
         target.committer().set_skips(job.skips.clone());
         target.conflict_state().set_resolve_request(job.resolve_request.clone());
+        target.conflict_state().set_reverse_position(None);
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,
@@ -242,6 +243,7 @@ impl<'a> Applier<'a> {
             Item::Reset { table } => self.reset(table).await?,
             Item::Ddl(ddl) => self.change_schema(&ddl, stop).await?,
             Item::Scope(change) => self.change_scope(&change).await?,
+            Item::ReversePosition(applied) => self.target.conflict_state().set_reverse_position(Some(applied)),
             Item::Txn(_) | Item::Chunk(_) => {}
         }
         self.grant_credit();
@@ -323,6 +325,7 @@ impl<'a> Applier<'a> {
         self.commit_empty().await?;
         if let Some(acknowledged) = &step.acknowledged {
             self.target.resolver().follow_local_writes(self.job, acknowledged).await?;
+            self.target.resolver().require_known_local_writes(step.chunk.table)?;
             self.read_local_writes().await?;
         }
         self.target.table_manager().prepare_row_events().await?;

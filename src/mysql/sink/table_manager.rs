@@ -6,8 +6,7 @@ use crate::core::apply::group::Group;
 use crate::core::copy::deferred_index::deferred_indexes;
 use crate::core::ids::Seq;
 use crate::core::job::spec::ExistingTable;
-use crate::core::resync::ownership::OtherWriters;
-use crate::core::scope::fan_in::RowSubset;
+use crate::core::resync::ownership::{self, OtherWriters};
 use crate::core::stream::item::CopyPlan;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
@@ -191,16 +190,16 @@ impl<'a> TableManager<'a> {
             error
         })?;
         unlocked?;
+        shared::record(owner.control(), &meta, &job, source, &others).await?;
         if prepared.old_rows != ExistingRowsAction::Compared {
             source.state.keeps_rows = self.tables.existing_table() == ExistingTable::Merge
                 && create::has_rows(owner.control(), source.target_name()).await?;
             return Ok(prepared);
         }
-        source.state.keeps_rows = self.tables.skips_truncate() || existing == ExistingTable::Merge;
-        // The rows outside a key range may belong to a shard whose job has not started yet, or has lost its progress too.
-        source.state.was_shared |= RowSubset::from_table(source).restricts(&source.on_target().key_names());
-        let writers = shared::classify(source, &others, owner.has_loop_guard());
-        self.prepare_resync(None, source, writers).await
+        ownership::assume_unknown_history(source, self.tables.skips_truncate() || existing == ExistingTable::Merge);
+        let has_loop_guard = owner.has_loop_guard();
+        let writers = shared::classify(owner.control(), &meta, &job, source, &others, has_loop_guard).await?;
+        self.prepare_resync(tables, None, source, writers).await
     }
 
     /// Returns who else writes to the target table of `table`, which is one of `tables`.
@@ -208,17 +207,21 @@ impl<'a> TableManager<'a> {
         shared::writers(self.committer.owner(), tables, table).await
     }
 
-    /// Prepares an existing table for a resynchronization. `known` is the definition that the job had for it.
+    /// Prepares an existing table for a resynchronization that an operator has asked for. `known` is the definition that the job had for it.
     pub(crate) async fn prepare_resync(
         &mut self,
+        tables: &[TableSchema],
         known: Option<&TableSchema>,
         table: &mut TableSchema,
         writers: OtherWriters,
     ) -> Result<PreparedTable, Error> {
         let mut session = self.committer.owner().connect_for_schema_change().await?;
-        let preparing = Box::pin(preparation::prepare(&mut session, known, table, writers));
+        let owner = self.committer.owner_ref();
+        let others = shared::others(&mut session, owner.meta(), owner.job(), tables, table).await?;
+        let preparing = Box::pin(preparation::prepare(&mut session, known, table, writers, &others));
         let prepared = self.committer.with_heartbeats(preparing).await??;
         self.committer.owner().close_session(session).await?;
+        table.state.is_resync_requested = true;
         Ok(prepared)
     }
 
@@ -238,7 +241,8 @@ impl<'a> TableManager<'a> {
         if writers == OtherWriters::Unknown && progress.table(id)?.key.is_none() && !row.is_compared() {
             return Err(shared::reset_refused(progress.table(id)?));
         }
-        if writers != OtherWriters::None || progress.table(id)?.keeps_deleted_rows() {
+        // Readers may be using a table whose copy has ended.
+        if writers != OtherWriters::None || progress.table(id)?.keeps_deleted_rows() || progress.get().copy[at].is_done {
             row.old_rows = ExistingRowsAction::Compared;
         }
         let is_compared = row.is_compared();

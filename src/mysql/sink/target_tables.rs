@@ -13,13 +13,11 @@ use tracing::warn;
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupLimits, GroupTables, Grouper};
 use crate::core::apply::net_effect::{NetEffect, TableEffect};
-use crate::core::ddl::policy::DdlAction;
 use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::row::change::{Change, Row};
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::item::TxnPart;
-use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
@@ -165,7 +163,7 @@ impl TargetTables {
     /// Adopts the settings of a stream.
     pub(crate) fn set_spec(&mut self, spec: &MysqlSink) {
         self.existing_table = spec.existing_table;
-        self.skips_truncate = spec.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip;
+        self.skips_truncate = spec.skips_truncate();
     }
 
     pub(crate) fn protected(&self) -> &ProtectedSchemas {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::core::copy::copy_state::CopyState;
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason};
+use crate::core::job::remedy::Remedy;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::status::PreparedWait;
 use crate::core::row::change::{Change, Key, memory_bytes};
@@ -22,7 +23,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
-use crate::mysql::error::Error;
+use crate::mysql::error::{Error, Fix};
 use crate::mysql::error_fix::RESYNC;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
@@ -269,6 +270,7 @@ impl Interleaver {
             ReaderEvent::Held { .. } | ReaderEvent::Release { .. } => {
                 Err(out_of_order("rows of an XA transaction before its end"))
             }
+            ReaderEvent::Statement => Err(out_of_order("a statement that was only observed")),
             ReaderEvent::Commit { position } => self.commit(position, None, out),
             ReaderEvent::Resolved { position, prepared } => self.commit(position, Some(prepared), out),
             ReaderEvent::Prepared { position, xid } => {
@@ -465,9 +467,10 @@ impl Interleaver {
             expected:
                 "no cascade that passes through a foreign key cycle or changes a primary key while the table is being copied"
                     .into(),
-            fix: "pause the writes that cause cascading changes, and run `peer restart`. Alternatively, restore a backup on the \
-                target and set `start` to the backup's GTID set"
-                .into(),
+            fix: Fix::with_remedy(
+                "if this recurs, pause the writes that cause cascading changes",
+                Remedy::Resync,
+            ),
         }
     }
 

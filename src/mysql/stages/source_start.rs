@@ -139,15 +139,14 @@ pub(crate) async fn prepare(
         resume_from_progress(session, spec, progress, source).await?
     };
     start.target_uuid = target_uuid;
-    let reverse_job = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref());
-    start.acknowledged = match (reverse_job, acknowledged) {
-        (None, _) => None,
-        (Some(_), Some(known)) => Some(known),
-        // Fall back to the reverse job's current progress, which may be ahead of where it was when the stream's first
-        // transactions committed. Two writes to the same row may then not be recognized as concurrent, but they are still
-        // detected as an ordinary row conflict.
-        (Some(job), None) => origin_mark::read_progress(session, spec.sink.meta_schema(), job).await?,
-    };
+    start.acknowledged = None;
+    if let Some(job) = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref()) {
+        let current = origin_mark::read_progress(session, spec.sink.meta_schema(), job).await?;
+        start.items.splice(..0, current.clone().map(Item::ReversePosition));
+        // The reverse job's current progress may be ahead of where it was when the stream's first transactions committed. Two
+        // writes to the same row may then not be recognized as concurrent, but they are still detected as an ordinary row conflict.
+        start.acknowledged = acknowledged.or(current);
+    }
     Ok(start)
 }
 

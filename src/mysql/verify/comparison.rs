@@ -351,7 +351,7 @@ impl<'a> TableComparison<'a> {
         }
     }
 
-    /// Returns whether the table exists on the target.
+    /// Returns whether the rows can be compared.
     async fn compare_definitions(&mut self) -> Result<bool, FlowError> {
         let mut tries = 0;
         loop {
@@ -373,7 +373,13 @@ impl<'a> TableComparison<'a> {
                 let on_target = owned_part(&self.table, self.extra_rows);
                 self.target = self.args.digesters.acquire(&self.args.target, &on_target).await?;
             }
-            let found = outline::compare(&self.table, &source, &target);
+            let mut found = outline::compare(&self.table, &source, &target);
+            let unapplied = outline::unapplied_changes(&self.table, &source);
+            if !unapplied.is_empty() && (self.args.applied)().is_some_and(|applied| applied.is_final) {
+                found.differences.extend(unapplied);
+                self.args.report.send_modify(|report| report.set_definition(self.at, found));
+                return Ok(false);
+            }
             if !found.differences.is_empty() {
                 self.abort_if_recopied().await?;
             }

@@ -109,7 +109,7 @@ impl RowDigester {
                 });
             }
             RowsRequest::KeyOrder => answer.key_order = self.key_order().await?,
-            RowsRequest::TableNames => {}
+            RowsRequest::TableNames | RowsRequest::Definitions => {}
         }
         answer.executed = positions::executed_in_every_form(self.reader.session()).await?;
         Ok(answer)

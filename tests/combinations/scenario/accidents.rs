@@ -23,12 +23,10 @@ pub fn cause(scenario: &mut Scenario<'_>) -> Outcome {
     } else {
         scenario.draw_job()
     };
-    // If a site of a pair loses its history, rows of both sites are lost, and the model cannot say which.
-    let may_lose_history = kind != Kind::Pair;
     match scenario.db.random.below(9) {
         0 => return purge_logs(scenario, job),
-        1 if may_lose_history => reset_source(scenario, job),
-        2 if may_lose_history => return restore_source(scenario),
+        1 => reset_source(scenario, job),
+        2 => return restore_source(scenario),
         3 => lose_progress(scenario, job),
         4 => return drop_target_table(scenario),
         5 => write_in_statement_format(scenario),

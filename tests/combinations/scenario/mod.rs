@@ -12,7 +12,7 @@ use crate::combinations::operator::Operator;
 use crate::combinations::oracle::{Comparison, OWN};
 use crate::combinations::site::{Site, Sites};
 use crate::combinations::topology::{Job, Kind, Table, Topology};
-use crate::combinations::{Outcome, variable};
+use crate::combinations::{Failure, Outcome, variable};
 use crate::support::random::Random;
 use database::Databases;
 
@@ -86,7 +86,8 @@ impl<'a> Scenario<'a> {
             accidents::repair(self, damage)?;
             self.settle()?;
         }
-        if std::mem::take(&mut self.has_lost_progress) {
+        let has_foreign_rows = matches!(self.db.topology.kind, Kind::Archive | Kind::Shards);
+        if std::mem::take(&mut self.has_lost_progress) || self.operator.has_resynced && has_foreign_rows {
             for model in self.db.models.values_mut() {
                 model.undecidable_columns.append(&mut model.changed_columns);
             }
@@ -112,6 +113,21 @@ impl<'a> Scenario<'a> {
     /// Waits until the job says that it is up to date. A position alone would prove nothing after a reset of the source, so a new
     /// row must also have arrived.
     fn await_job(&mut self, job: Job) -> Outcome {
+        match self.drive_to_mark(job) {
+            // After lost progress, a job cannot tell why an archive's column has another type, and leaves the conversion to a person.
+            Err(Failure::DeadEnd(error))
+                if self.has_lost_progress && error.contains("remove these differences with ALTER TABLE") =>
+            {
+                self.operator.stops.push("a manual ALTER TABLE".into());
+                schema_changes::convert_on_target(&mut self.db, job);
+                commands::resync(self, job, None)?;
+                self.drive_to_mark(job)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn drive_to_mark(&mut self, job: Job) -> Outcome {
         self.flush_journal();
         let (mark, executed) = self.db.write_mark(job.source);
         self.operator.drive(job, |status| {

@@ -9,7 +9,7 @@ use crate::combinations::Outcome;
 use crate::combinations::scenario::database::Databases;
 use crate::combinations::scenario::{Scenario, writes};
 use crate::combinations::site::Site;
-use crate::combinations::topology::{Kind, Table};
+use crate::combinations::topology::{Job, Kind, Table};
 use crate::support::programs::tool;
 use crate::support::wait::until;
 
@@ -84,6 +84,17 @@ pub fn add_column(db: &mut Databases<'_>, table: Table, definition: &str) -> Str
     let clause = format!("ADD {name} {definition}");
     db.added_columns.push((table, name));
     clause
+}
+
+/// Gives the target's columns `at` the type that they have on the source.
+pub fn convert_on_target(db: &mut Databases<'_>, job: Job) {
+    for table in db.topology.tables().iter().map(|table| table.name()) {
+        let column = format!("table_schema = DATABASE() AND table_name = '{table}' AND column_name = 'at'");
+        let data_type = db
+            .session(job.source)
+            .value(&format!("SELECT column_type FROM information_schema.columns WHERE {column}"));
+        db.run(job.target, &format!("ALTER TABLE {table} MODIFY at {data_type} NULL"));
+    }
 }
 
 /// Runs the tool, and updates rows while it copies them.

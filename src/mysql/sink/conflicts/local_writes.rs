@@ -3,7 +3,7 @@
 //! If the job has a `reverse_job`, `resolver` keeps one tracker per stream. A task follows the target's binary log from the
 //! position that the source has acknowledged. Nothing is stored durably: the next stream reads that part of the log again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,13 @@ use crate::core::apply::concurrent::{KeyChange, Resolution, RowVersion, resolve}
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
+use crate::core::row::cascade;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::reader_event::ReaderEvent;
-use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
+use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::channel;
 use crate::flow::error::FlowError;
@@ -35,7 +36,7 @@ use crate::mysql::sink::conflicts::row_versions::RowVersions;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits};
 use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTables, unknown_table};
-use crate::mysql::source::binlog::positions::binlog_end;
+use crate::mysql::source::binlog::positions::{self, binlog_end};
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::stages::pump::Pump;
 
@@ -56,6 +57,66 @@ pub(crate) struct LocalWrites {
     /// The task that reads the binlog; `None` once its error has been returned.
     following: Option<AbortOnDropHandle<Result<Infallible, FlowError>>>,
     newest_column: Option<String>,
+    /// See `FollowStart`.
+    gap: Option<TransactionSet>,
+}
+
+/// Where to begin reading the target's binary log.
+pub(crate) struct FollowStart {
+    after: TransactionSet,
+    /// The acknowledged set, if the log cannot be read from there because it was purged or the target was restored. `after` is then the
+    /// end of the log, and earlier changes are unknown.
+    gap: Option<TransactionSet>,
+}
+
+impl FollowStart {
+    /// `reverse_position` is what the reverse job had applied when the stream began.
+    ///
+    /// # Errors
+    /// The log has a gap that the reverse job has passed. That job has then resolved concurrent changes that this job cannot see. If it
+    /// is stuck in the gap instead, its resynchronization will make the sites equal.
+    pub(crate) async fn find(
+        owner: &mut Owner,
+        acknowledged: &TransactionSet,
+        reverse_position: Option<&TransactionSet>,
+    ) -> Result<Self, Error> {
+        let executed = positions::executed(owner.control(), PositionForm::Gtids).await?;
+        let purged = positions::purged(owner.control(), PositionForm::Gtids).await?;
+        let is_readable = |applied: &TransactionSet| {
+            let is_own = |(source, _): (&SourceId, _)| source.server_uuid().as_deref() == Some(owner.server_uuid());
+            purged.is_subset_of(applied) && !applied.subtract(&executed).sources().any(is_own)
+        };
+        if is_readable(acknowledged) {
+            return Ok(Self {
+                after: acknowledged.clone(),
+                gap: None,
+            });
+        }
+        if reverse_position.is_none_or(|applied| !is_readable(applied) && acknowledged.is_subset_of(applied)) {
+            return Ok(Self {
+                after: executed,
+                gap: Some(acknowledged.clone()),
+            });
+        }
+        let missing = "changes at the target's site that may conflict with those of the job";
+        Err(log_gap_error(owner, missing.to_owned()))
+    }
+}
+
+/// Returns the error for local changes that the target's binary log no longer has. `missing` describes them.
+pub(super) fn log_gap_error(owner: &mut Owner, missing: String) -> Error {
+    Error::BinlogPurged {
+        address: owner.control().address().to_owned(),
+        missing,
+        is_skippable: false,
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChangeKind {
+    Any,
+    /// A change whose rows the binary log does not show: a cascade or a statement.
+    Unlogged,
 }
 
 pub(crate) struct ResolvedChange {
@@ -67,16 +128,16 @@ pub(crate) struct ResolvedChange {
 }
 
 impl LocalWrites {
-    /// Starts reading the target's binary log after the transactions that the source already has.
+    /// Starts reading the target's binary log.
     pub(crate) async fn follow(
         job: &ApplyJob,
         owner: &Owner,
         tables: &GroupTables,
-        acknowledged: &TransactionSet,
+        start: FollowStart,
         source_uuid: &str,
     ) -> Result<Self, Error> {
         let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
-        let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, acknowledged.clone(), HEARTBEAT);
+        let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, start.after, HEARTBEAT);
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
             .await?
@@ -88,6 +149,9 @@ impl LocalWrites {
             tables: tables.clone(),
             source_uuid: source_uuid.to_owned(),
             last_changes: HashMap::new(),
+            last_cascades: HashMap::new(),
+            last_statement: None,
+            referenced: referenced_columns(tables),
             open: None,
         };
         let journal = Arc::new(Mutex::new(journal));
@@ -124,7 +188,13 @@ impl LocalWrites {
             read,
             following: Some(AbortOnDropHandle::new(following)),
             newest_column: sink.newest_column.clone(),
+            gap: start.gap,
         })
+    }
+
+    /// Returns the acknowledged set after which the log could not be read; `None` if all changes in transit are known.
+    pub(crate) fn gap(&self) -> Option<&TransactionSet> {
+        self.gap.as_ref()
     }
 
     /// Returns a future that completes when the binlog has been read up to its current end, or reading has failed.
@@ -168,13 +238,15 @@ impl LocalWrites {
         self.journal.lock().await.is_concurrent(acknowledged, change)
     }
 
-    /// Whether the table has a local change that is not in `acknowledged`.
-    pub(crate) async fn has_change_in_transit(&self, table: SchemaId, acknowledged: &TransactionSet) -> bool {
+    /// Whether the table may have a local change of this kind that is not in `acknowledged`.
+    pub(crate) async fn has_change_in_transit(&self, table: SchemaId, kind: ChangeKind, acknowledged: &TransactionSet) -> bool {
         let journal = self.journal.lock().await;
-        journal
-            .last_changes
-            .get(&table)
-            .is_some_and(|gtid| !acknowledged.contains(gtid))
+        let logged = journal.last_changes.get(&table).filter(|_| kind == ChangeKind::Any);
+        let mut changes = logged
+            .into_iter()
+            .chain(journal.last_cascades.get(&table))
+            .chain(&journal.last_statement);
+        changes.any(|gtid| !acknowledged.contains(gtid))
     }
 
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
@@ -304,6 +376,27 @@ fn table_of(tables: &GroupTables, id: SchemaId) -> Result<&GroupTable, Error> {
     tables.get(id).map(AsRef::as_ref).ok_or_else(|| unknown_table(id))
 }
 
+/// Returns, for each table from which changes can cascade, the referenced columns and the tables that a cascade can reach.
+fn referenced_columns(tables: &GroupTables) -> HashMap<SchemaId, (BTreeSet<usize>, Vec<SchemaId>)> {
+    let tables = tables.in_order();
+    let children: Vec<_> = tables.iter().filter(|(_, table)| !table.schema.cascades.is_empty()).collect();
+    let entry = |(id, parent): &(SchemaId, Arc<GroupTable>)| {
+        let columns = cascade::referenced(&parent.schema, children.iter().map(|(_, child)| &child.schema))?;
+        let mut parents = vec![&parent.schema.name];
+        let mut reached = Vec::new();
+        while let Some(name) = parents.pop() {
+            for (id, child) in &children {
+                if !reached.contains(id) && child.schema.cascades.iter().any(|cascade| cascade.parent == *name) {
+                    reached.push(*id);
+                    parents.push(&child.schema.name);
+                }
+            }
+        }
+        Some((*id, (columns, reached)))
+    };
+    tables.iter().filter_map(entry).collect()
+}
+
 /// Converts an error of the binlog reader into a target error. Errors that do not come from the server, such as a full disk,
 /// become retryable, so that the stream restarts.
 fn as_target_error(error: FlowError) -> Error {
@@ -335,6 +428,12 @@ struct Journal {
     applied: RowVersions,
     /// The last local transaction that changed each table.
     last_changes: HashMap<SchemaId, TransactionId>,
+    /// The last local transaction that may have cascaded to each table.
+    last_cascades: HashMap<SchemaId, TransactionId>,
+    /// The last local statement that may have changed any table.
+    last_statement: Option<TransactionId>,
+    /// See `referenced_columns`.
+    referenced: HashMap<SchemaId, (BTreeSet<usize>, Vec<SchemaId>)>,
     tables: GroupTables,
     source_uuid: String,
     /// The GTID and commit time of the transaction that is being read; `None` if that transaction was replicated from the source
@@ -349,6 +448,11 @@ impl Journal {
                 self.open = (!Origin::default().with_gtid_server(&gtid).contains(&self.source_uuid)).then_some((gtid, commit_us));
             }
             ReaderEvent::Origin(origin) if origin.contains(&self.source_uuid) => self.open = None,
+            ReaderEvent::Statement => {
+                if let Some((gtid, _)) = &self.open {
+                    self.last_statement = Some(gtid.clone());
+                }
+            }
             ReaderEvent::Changes { changes, .. } => changes.iter().try_for_each(|change| self.record_change(change))?,
             ReaderEvent::Commit { position }
             | ReaderEvent::Prepared { position, .. }
@@ -365,6 +469,12 @@ impl Journal {
         let table = change.table();
         if let Some((gtid, _)) = &self.open {
             self.last_changes.insert(table, gtid.clone());
+            let parent = table_of(&self.tables, table)?;
+            if let Some((columns, reached)) = self.referenced.get(&table)
+                && cascade::is_cascading(change, columns, &parent.layout).unwrap_or(true)
+            {
+                self.last_cascades.extend(reached.iter().map(|child| (*child, gtid.clone())));
+            }
         }
         for KeyChange {
             key,

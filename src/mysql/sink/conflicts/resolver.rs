@@ -25,7 +25,9 @@ use crate::flow::sink::ApplyJob;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::{Committer, LOCK_ATTEMPTS};
-use crate::mysql::sink::conflicts::local_writes::{LocalWrites, key_changes, lock_keys, lock_statements};
+use crate::mysql::sink::conflicts::local_writes::{
+    ChangeKind, FollowStart, LocalWrites, key_changes, lock_keys, lock_statements, log_gap_error,
+};
 use crate::mysql::sink::conflicts::row_conflict::StaleWrite;
 use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
 use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
@@ -119,6 +121,8 @@ pub(crate) struct ConflictState {
     /// The tracker of the target's local writes. `None` unless the job has a `reverse_job` and the stream has reported which of
     /// the target's transactions the source has received.
     local_writes: Option<LocalWrites>,
+    /// See `Item::ReversePosition`; `None` if the reverse job has no position.
+    reverse_position: Option<TransactionSet>,
     resolve_request: Option<ResolveRequest>,
     /// The transaction that is being applied row by row; empty for rows of the copy.
     replayed_gtid: String,
@@ -142,6 +146,10 @@ impl ConflictState {
 
     pub(crate) fn set_resolve_request(&mut self, order: Option<ResolveRequest>) {
         self.resolve_request = order;
+    }
+
+    pub(crate) fn set_reverse_position(&mut self, applied: Option<TransactionSet>) {
+        self.reverse_position = applied;
     }
 
     /// Forgets what depends on the tables of the stream, and stops following the target's own changes.
@@ -176,9 +184,13 @@ impl<'a> ConflictResolver<'a> {
     pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &TransactionSet) -> Result<(), Error> {
         let (owner, _, progress) = self.committer.split();
         let progress = progress.get();
+        // The reverse job may have been given a new position, from which the log can be read.
+        let is_outdated = |local: &mut LocalWrites| local.gap().is_some_and(|gap| gap != acknowledged);
+        self.state.local_writes.take_if(is_outdated);
         match (&self.state.local_writes, &progress.acknowledged) {
             (None, _) => {
-                let local = LocalWrites::follow(job, owner, self.tables.folding(), acknowledged, &progress.source_uuid).await?;
+                let start = FollowStart::find(owner, acknowledged, self.state.reverse_position.as_ref()).await?;
+                let local = LocalWrites::follow(job, owner, self.tables.folding(), start, &progress.source_uuid).await?;
                 self.state.local_writes = Some(local);
             }
             (Some(local), Some(committed)) => local.forget(committed).await,
@@ -274,25 +286,39 @@ impl<'a> ConflictResolver<'a> {
         ))
     }
 
-    /// Fails with a retryable error if the table has a local change that the source had not received, because a stale row could not
-    /// be told from that change. Call it after the rows have been read or locked.
+    /// Fails if a resynchronization that no operator has asked for could overwrite local changes that never reached the source.
+    pub(crate) fn require_known_local_writes(&mut self, id: SchemaId) -> Result<(), Error> {
+        let table = self.committer.committed().table(id)?;
+        if table.state.is_resync_requested || self.state.local_writes.as_ref().is_none_or(|local| local.gap().is_none()) {
+            return Ok(());
+        }
+        let missing = format!(
+            "changes at the target's site that resynchronizing {} would overwrite",
+            table.target_name()
+        );
+        Err(log_gap_error(self.committer.owner(), missing))
+    }
+
+    /// Fails with a retryable error if the table has a local change of this kind that the source had not received, because a stale row
+    /// could not be told from that change. Call it after the rows have been read or locked.
     pub(crate) async fn require_no_change_in_transit(
         &mut self,
         id: SchemaId,
+        kind: ChangeKind,
         acknowledged: Option<&TransactionSet>,
     ) -> Result<(), Error> {
         let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
             return Ok(());
         };
         local.catch_up(self.committer.owner().control()).await?;
-        if !local.has_change_in_transit(id, acknowledged).await {
+        if !local.has_change_in_transit(id, kind, acknowledged).await {
             return Ok(());
         }
         let table = self.committer.committed().table(id)?.target_name();
         Err(Error::Waiting {
             object: format!("table {table} on the target"),
             found: format!("the changes to {table} at the target's site to reach the source"),
-            expected: "a moment without such changes, because stale rows cannot be identified by their keys".into(),
+            expected: "a moment without such changes, because stale rows cannot be told from the rows that they changed".into(),
             fix: "make sure that the reverse job is running, and pause the writes to this table at the target's site".into(),
         })
     }
@@ -340,7 +366,10 @@ impl<'a> ConflictResolver<'a> {
                 }
             }
             if changes.len() == count {
-                return Ok(());
+                let Some(change) = changes.first() else { return Ok(()) };
+                return self
+                    .require_no_change_in_transit(change.table(), ChangeKind::Unlogged, acknowledged)
+                    .await;
             }
             self.committer.execute("ROLLBACK TO SAVEPOINT compared").await?;
             *conflicts = RowConflicts::default();
@@ -546,7 +575,10 @@ impl<'a> ConflictResolver<'a> {
                 StaleWrite::Corrected => return Ok(false),
                 StaleWrite::Displaced { is_summarized } => {
                     let acknowledged = self.state.replayed_acknowledged.clone();
-                    match self.require_no_change_in_transit(id, acknowledged.as_ref()).await {
+                    match self
+                        .require_no_change_in_transit(id, ChangeKind::Any, acknowledged.as_ref())
+                        .await
+                    {
                         // Waiting cannot change what the source had received when it committed this transaction.
                         Err(Error::Waiting { .. }) if !is_compared => {
                             self.committer.execute("ROLLBACK TO SAVEPOINT stale").await?;

@@ -73,16 +73,17 @@ impl DdlContext {
     /// Returns who else writes to the target table of `table`.
     pub(super) async fn writers(&self, session: &mut Session, table: &TableSchema) -> Result<OtherWriters, Error> {
         let others = self.other_writers(session, &table.name, table.target_name()).await?;
-        Ok(shared::classify(table, &others, self.has_loop_guard))
+        shared::classify(session, &self.meta, &self.job, table, &others, self.has_loop_guard).await
     }
 
     /// Fails if the target table also contains rows from other writers. Such a table must not be dropped, emptied, renamed or
     /// reloaded.
     pub(super) async fn require_sole_writer(&self, session: &mut Session, table: &TableSchema) -> Result<(), Error> {
         let others = self.other_writers(session, &table.name, table.target_name()).await?;
-        let other = match (others.first(), shared::classify(table, &others, false)) {
+        let writers = shared::classify(session, &self.meta, &self.job, table, &others, false).await?;
+        let other = match (others.first(), writers) {
             (Some(other), _) => Some(format!("{} is written", other.who)),
-            (None, OtherWriters::Unknown) => Some("data from another writer (the job has merge = true) is written".into()),
+            (None, OtherWriters::Unknown) => Some("data from another writer (merge = true) is written".into()),
             (None, OtherWriters::DisjointShards) => Some("a table that has left its job was written".into()),
             (None, OtherWriters::None | OtherWriters::TargetSite) => None,
         };

@@ -25,6 +25,7 @@ use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::ddl::{foreign_keys, staging};
+use crate::mysql::sink::ownership::shared_store;
 use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::{create, ddl_session, triggers};
@@ -112,11 +113,17 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
                 writers = manager.writers(&before.tables, known).await?;
             }
             by.table.state.was_shared |= matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown);
-            manager.prepare_resync(known, &mut by.table, writers).await?
+            manager.prepare_resync(&after, known, &mut by.table, writers).await?
         } else {
             by.table.state = TableState::default();
             manager.create_table(&after, &mut by.table, true, &mut present).await?
         };
+        if prepared.is_new {
+            let owner = committer.owner();
+            let meta = owner.meta().clone();
+            let job = owner.job().clone();
+            shared_store::forget(owner.control(), &meta, &job, Some(by.table.target_name())).await?;
+        }
         let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
         copy.push(CopyRow {
             since: by.since.clone(),

@@ -174,7 +174,9 @@ impl Steps<'_> {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
-        create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await
+        let is_created = create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await?;
+        shared::record(self.session, &self.at.meta, &self.at.job, table, &others).await?;
+        Ok(is_created)
     }
 
     /// Takes over the definition that was looked up on the source, and starts the table's copy or resynchronization.
@@ -198,8 +200,9 @@ impl Steps<'_> {
         match known {
             Some(known) if !is_pending && table_exists(self.session, target).await? => {
                 let writers = self.at.writers(self.session, &known).await?;
+                let others = self.at.other_writers(self.session, &name, known.target_name()).await?;
                 by.table.state = known.state.clone();
-                plan = preparation::prepare(self.session, Some(&known), &mut by.table, writers).await?;
+                plan = preparation::prepare(self.session, Some(&known), &mut by.table, writers, &others).await?;
             }
             Some(_) => {}
             None => {

@@ -238,8 +238,7 @@ impl Meta {
                 found: format!("a table `fence` with the comment `{comment}`").into(),
                 expected: format!("the comment `{FENCE_COMMENT}`, or no table named `fence`"),
                 fix: "set meta_schema under [sink] to a schema that only peer uses. If another version of peer created this \
-                    schema, run that version. Alternatively, purge that version's jobs with `peer purge JOB --target` and drop \
-                    the schema; those jobs then lose their positions"
+                    schema, run that version"
                     .into(),
             }),
         }
@@ -336,7 +335,8 @@ mod tests {
     #[test]
     fn meta_schema_matches_golden_file() {
         let golden = include_str!("../../../../tests/golden/v2/peer_meta.sql").lines();
-        let is_created_on_demand = |line: &str| line.contains("`cutover`") || line.contains("`dropped_trigger`");
+        let on_demand = ["`cutover`", "`dropped_trigger`", "`shared_table`"];
+        let is_created_on_demand = |line: &str| on_demand.iter().any(|name| line.contains(name));
         let expected = golden.filter(|line| !is_created_on_demand(line));
         let expected: Vec<_> = expected.map(|line| line.trim_end_matches(';')).collect();
         assert_eq!(Meta::new("peer_meta").create_statements(), expected);

@@ -6,4 +6,5 @@ pub mod meta;
 pub(crate) mod progress_commit;
 pub(crate) mod progress_store;
 pub(crate) mod registered_session;
+pub(crate) mod shared_store;
 pub mod store;

@@ -4,6 +4,8 @@
 //! job. The commands `stop --fence`, `submit --adopt`, `purge --target` and `conflicts` also use it. Each call opens and closes
 //! its own session. `fence` enforces the epoch rules. Fencing out, adopting and purging all evict the current owner first.
 
+use std::collections::HashMap;
+
 use tracing::warn;
 
 use crate::core::apply::conflict::TargetInspection;
@@ -20,7 +22,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
-use crate::mysql::sink::ownership::{conflict_store, progress_store};
+use crate::mysql::sink::ownership::{conflict_store, progress_store, shared_store};
 
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
@@ -78,9 +80,21 @@ impl Ownership {
         Ok((tables, copy))
     }
 
+    /// Returns the target tables that a job has shared, and for each whether one of its writers had `merge = true`.
+    pub(crate) async fn shared_tables(&self, job: &JobId) -> Result<HashMap<TableName, bool>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(HashMap::new());
+        };
+        let tables = shared_store::read(&mut session, &self.meta, job).await?;
+        session.close().await;
+        Ok(tables)
+    }
+
     /// Returns the copy progress of a table; `None` if the job does not copy it.
     pub async fn copy_of(&self, job: &JobId, table: &TableName) -> Result<Option<CopyRow>, Error> {
-        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let Some(mut session) = self.open().await? else {
+            return Ok(None);
+        };
         let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
         session.close().await;
         Ok(copy.into_iter().find(|row| row.table == *table))
@@ -115,26 +129,27 @@ impl Ownership {
         Ok(report.flatten())
     }
 
-    /// Stores the report of a comparison, so that another peer can resume it.
+    /// Stores the report of a comparison, so that another peer can resume it. Returns false if nothing changed, for example because the job was
+    /// purged or has lost its progress.
     ///
     /// # Errors
     /// The target rejects the write.
-    pub async fn save_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<(), Error> {
-        let mut session = Session::connect(&self.sink.endpoint).await?;
+    pub async fn save_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<bool, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(false);
+        };
         fence::prepare_control(&mut session).await?;
-        self.meta.ensure(&mut session).await?;
         let column = kind.column();
         let text = quote::text(report);
         let sql = format!(
-            // Nothing is stored if the job has been purged in the meantime.
             "INSERT INTO {} (job, incarnation, {column}) SELECT job, incarnation, {text} FROM {} ON DUPLICATE KEY UPDATE {column} = \
              VALUES({column})",
             self.meta.table("verification"),
             self.meta.job_rows("fence", job)
         );
-        session.execute(sql).await?;
+        let is_stored = session.execute(sql).await? > 0;
         session.close().await;
-        Ok(())
+        Ok(is_stored)
     }
 
     /// Evicts the owner of the requesting job, and stores `owner_name` in its place.
@@ -178,6 +193,7 @@ impl Ownership {
             refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
         }
         session.execute(self.meta.purge_statement(job)).await?;
+        shared_store::forget(session, &self.meta, job, None).await?;
         session.execute("COMMIT").await.map(drop)
     }
 

@@ -140,7 +140,7 @@ async fn check_table(
                 "existing rows",
                 "a table that is empty or does not exist, because the table is about to be copied",
                 format!(
-                    "{away}; -- or empty it with TRUNCATE TABLE, or set start = \"now\" if it is identical to the source table"
+                    "{away}; -- or empty it with TRUNCATE TABLE. If it is a backup of the source table, set existing_table = \"sync\""
                 ),
             ));
         }
@@ -165,7 +165,7 @@ async fn data_loss_warning(
         }
     };
     let found = format!("{rows} existing rows: {consequence} (existing_table)");
-    let fix = format!("first save any rows that you need: {}", rename_to_backup(name));
+    let fix = format!("first back up any rows of {name} that you need");
     let expected = "only rows that are no longer needed";
     Ok(check.warn(found, expected, fix))
 }

@@ -21,6 +21,7 @@ use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncStep, 
 use crate::mysql::canonical;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::sink::conflicts::local_writes::ChangeKind;
 use crate::mysql::sink::conflicts::stale_tables::StaleTable;
 use crate::mysql::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
 use crate::mysql::sink::tables::ddl_session::STATEMENT_TIMEOUT;
@@ -207,7 +208,10 @@ impl Comparer {
             found.bytes = 0;
             if unread.is_some() {
                 let acknowledged = step.acknowledged.as_ref();
-                target.resolver().require_no_change_in_transit(table, acknowledged).await?;
+                target
+                    .resolver()
+                    .require_no_change_in_transit(table, ChangeKind::Any, acknowledged)
+                    .await?;
             }
             if !deletes.is_empty() {
                 target.resolver().require_ownership(table).await?;

@@ -8,7 +8,7 @@ use tracing::info;
 
 use crate::core::disposition::Disposition;
 use crate::core::resync::definition::{alignment, defer_unique_keys, has_same_order};
-use crate::core::resync::ownership::{OtherWriters, TableOwnership};
+use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::session::DdlSession;
@@ -19,6 +19,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::sink::tables::shared::SharedTableWriter;
 use crate::mysql::sink::tables::{counters, create, ddl_session};
 
 /// A table of the target before its copy.
@@ -40,6 +41,7 @@ pub(crate) async fn prepare(
     known: Option<&TableSchema>,
     table: &mut TableSchema,
     writers: OtherWriters,
+    others: &[SharedTableWriter],
 ) -> Result<PreparedTable, Error> {
     let server = session.flavor().server();
     let name = table.target_name().clone();
@@ -47,22 +49,31 @@ pub(crate) async fn prepare(
     let current = inspect::definition(session, &name).await?.unwrap_or_default();
     let was_staged = known.is_some_and(|known| known.state.is_staged);
     table.state.is_staged = false;
+    table.state.is_resync_requested = false;
     table.choose_plain_columns(server);
     table.keep_generated(&Column::all(&current));
     let on_target = table.live_target_definition().into_owned();
     let wanted = create::translated(&on_target, server);
     let given = known.map(|known| create::translated(&known.live_target_definition(), server));
-    if let Some(given) = given.as_ref().filter(|_| !was_staged && writers == OtherWriters::None) {
-        let is_claimed = |own: &&ColumnDefinition| wanted.column(&own.name).is_some() && given.column(&own.name).is_none();
-        for column in current.columns.iter().filter(is_claimed) {
-            require_no_values(session, &name, column).await?;
-        }
-    }
     let all_given: Vec<_> = given.iter().chain([&wanted]).collect();
     let ownership = TableOwnership::new(table, writers, &current, &all_given);
+    // Another writer of the same rows may have added the column for the source.
+    let own_rows = match (writers, &ownership.rows) {
+        (OtherWriters::None, _) => Some("TRUE"),
+        (OtherWriters::DisjointShards, OwnedRows::Matching(condition)) => Some(condition.as_str()),
+        _ => None,
+    };
+    if let (Some(given), Some(own_rows), false) = (&given, own_rows, was_staged) {
+        let is_claimed = |own: &&ColumnDefinition| wanted.column(&own.name).is_some() && given.column(&own.name).is_none();
+        for column in current.columns.iter().filter(is_claimed) {
+            require_no_values(session, &name, own_rows, column).await?;
+        }
+    }
     let may_replace = ownership.is_sole_writer() && ownership.has_all_columns();
 
-    let (before, mut after) = alignment(given.as_ref(), &wanted, &current, &ownership);
+    let shard = |other: &SharedTableWriter| create::translated(&other.table.live_target_definition(), server);
+    let shards: Vec<_> = others.iter().map(shard).collect();
+    let (before, mut after) = alignment(given.as_ref(), &wanted, &current, &ownership, &shards);
     let lacks_indexes = defer_unique_keys(&mut after, &current);
     let has_same_key = key_difference(&on_target, &current).is_none() && has_same_order(&on_target, &after);
     let refusal = if was_staged || may_replace && !has_same_key {
@@ -95,7 +106,17 @@ pub(crate) async fn prepare(
             Err(error) if may_replace && error.disposition() == Disposition::Fatal && !error.is_missing_privilege() => {
                 Some(error)
             }
-            Err(error) => return Err(error),
+            Err(mut error) => {
+                if let Error::Unsuitable { fix, .. } = &mut error
+                    && !may_replace
+                {
+                    *fix =
+                        "remove these differences with ALTER TABLE on the target, then run `peer resync JOB`. The job does not \
+                        do that itself, because it could change data that the job does not own"
+                            .into();
+                }
+                return Err(error);
+            }
         }
     };
     info!(table = %name, ?refusal, "the table cannot be resynchronized in place, and is copied into a staging table");
@@ -110,18 +131,20 @@ pub(crate) async fn prepare(
     })
 }
 
-/// Fails if a column that only the target had, and that the source has now too, holds values of its own.
-async fn require_no_values(session: &mut Session, table: &TableName, column: &ColumnDefinition) -> Result<(), Error> {
+/// Fails if a column that only the target had, and that the source has now too, holds values of its own in the rows that match `rows`.
+async fn require_no_values(session: &mut Session, table: &TableName, rows: &str, column: &ColumnDefinition) -> Result<(), Error> {
     let name = quote::identifier(&column.name);
-    let default = match column.default {
+    let rows = format!("{} WHERE ({rows})", quote::table(table));
+    // An earlier owner may have added the column, and crashed before its commit. All rows then have the same default.
+    let first_value = format!("(SELECT {name} FROM {rows} LIMIT 1)");
+    let filler = match column.default {
         _ if column.generated.is_some() => return Ok(()),
         Some(ColumnDefault::Literal(_)) => format!("DEFAULT({name})"),
+        Some(ColumnDefault::Clock) => first_value,
+        None if !column.is_nullable => first_value,
         _ => "NULL".to_owned(),
     };
-    let sql = format!(
-        "SELECT 1 FROM {} WHERE NOT ({name} <=> {default}) LIMIT 1",
-        quote::table(table)
-    );
+    let sql = format!("SELECT 1 FROM {rows} AND NOT ({name} <=> {filler}) LIMIT 1");
     let searching = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a search for values", async |conn| {
         conn.query_first::<u8, _>(sql).await
     });

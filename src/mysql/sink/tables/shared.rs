@@ -2,10 +2,10 @@
 //! jobs with the same meta schema.
 //!
 //! `table_manager` runs this check when a job starts, and before anything that would remove all rows of a table. The answer relies on
-//! `peer_meta.table_definition`. Applications do not appear in that table, nor do jobs that use a different meta schema, so the
+//! `peer_meta.table_definition` and `shared_store`. Applications do not appear there, nor do jobs that use a different meta schema, so the
 //! job must declare them with `merge = true`.
 
-use crate::core::ids::JobId;
+use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::remedy::Remedy;
 use crate::core::redactable::redactable;
 use crate::core::resync::ownership::OtherWriters;
@@ -19,14 +19,15 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::meta::Meta;
+use crate::mysql::sink::ownership::shared_store;
 
 /// Another source table that is replicated into the same target table.
 #[derive(Debug)]
 pub(crate) struct SharedTableWriter {
     /// Description for messages, such as `table s.t of this job` or `table s.t of job x`.
     pub who: String,
-    /// Whether the table belongs to another job.
-    pub is_foreign: bool,
+    /// `None` if the table belongs to this job.
+    pub job: Option<JobId>,
     pub table: TableSchema,
 }
 
@@ -36,7 +37,7 @@ impl SharedTableWriter {
     pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
         let target = fold_case(self.table.target_name());
         let is_it = |known: &TableSchema| known.name == self.table.name && fold_case(known.target_name()) == target;
-        self.is_foreign || known.iter().any(is_it)
+        self.job.is_some() || known.iter().any(is_it)
     }
 }
 
@@ -45,13 +46,22 @@ pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &T
     let meta = owner.meta().clone();
     let job = owner.job().clone();
     let others = others(owner.control(), &meta, &job, tables, table).await?;
-    Ok(classify(table, &others, owner.has_loop_guard()))
+    let has_loop_guard = owner.has_loop_guard();
+    classify(owner.control(), &meta, &job, table, &others, has_loop_guard).await
 }
 
 /// Like `writers`, given the result of `others`.
-pub(crate) fn classify(table: &TableSchema, others: &[SharedTableWriter], has_loop_guard: bool) -> OtherWriters {
-    let merged: Vec<bool> = others.iter().map(|other| other.table.is_merged()).collect();
-    OtherWriters::new(table, &merged, has_loop_guard)
+pub(crate) async fn classify(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    table: &TableSchema,
+    others: &[SharedTableWriter],
+    has_loop_guard: bool,
+) -> Result<OtherWriters, Error> {
+    let former = shared_store::read(session, meta, job).await?.remove(table.target_name());
+    let merged: Vec<bool> = others.iter().map(|other| other.table.is_merged()).chain(former).collect();
+    Ok(OtherWriters::new(table, &merged, has_loop_guard))
 }
 
 /// Returns the other source tables that are replicated into the same target table. `tables` are this job's tables.
@@ -80,17 +90,17 @@ pub(crate) async fn writers_of<'a>(
     let mut writers: Vec<SharedTableWriter> = own
         .map(|other| SharedTableWriter {
             who: format!("table {} of this job", other.name),
-            is_foreign: false,
+            job: None,
             table: other.clone(),
         })
         .collect();
     let sql = format!(
-        "SELECT job, definition FROM {} WHERE job <> {} AND LOWER({TARGET_NAME}) = {} ORDER BY job, ordinal",
+        "SELECT job, incarnation, definition FROM {} WHERE job <> {} AND LOWER({TARGET_NAME}) = {} ORDER BY job, ordinal",
         meta.table("table_definition"),
         quote::text(&job.name.0),
         quote::text(&folded_target)
     );
-    for (job, text) in session.rows::<(String, String)>(sql).await? {
+    for (job, incarnation, text) in session.rows::<(String, u64, String)>(sql).await? {
         // Ignore a definition that was written by another version of `peer` and cannot be parsed.
         let Ok(other) = serde_json::from_str::<TableSchema>(&text) else {
             continue;
@@ -98,7 +108,7 @@ pub(crate) async fn writers_of<'a>(
         if is_it(&other) {
             writers.push(SharedTableWriter {
                 who: format!("table {} of job {job}", other.name),
-                is_foreign: true,
+                job: Some(JobId::new(JobName(job), Incarnation(incarnation))),
                 table: other,
             });
         }
@@ -110,6 +120,25 @@ pub(crate) async fn writers_of<'a>(
     Ok(writers)
 }
 
+/// Records for all jobs involved that `table` now shares its target table with `others`.
+pub(crate) async fn record(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    table: &TableSchema,
+    others: &[SharedTableWriter],
+) -> Result<(), Error> {
+    let mut jobs: Vec<_> = (others.iter())
+        .filter_map(|other| Some((other.job.as_ref()?, other.table.target_name())))
+        .collect();
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    jobs.push((job, table.target_name()));
+    let is_merged = table.is_merged() || others.iter().any(|other| other.table.is_merged());
+    shared_store::record(session, meta, &jobs, is_merged).await
+}
+
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.
 pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
     let target = table.on_target();
@@ -117,7 +146,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
     let key = target.key_names();
     let is_apart = |other: &&SharedTableWriter| {
         !may_collide(
-            table.is_merged() || other.is_foreign && other.table.is_merged(),
+            table.is_merged() || other.job.is_some() && other.table.is_merged(),
             &rows,
             Some(&key),
             &RowSubset::from_table(&other.table),
@@ -208,7 +237,7 @@ mod tests {
     fn writer(name: &str, is_foreign: bool) -> SharedTableWriter {
         SharedTableWriter {
             who: String::new(),
-            is_foreign,
+            job: is_foreign.then(|| JobId::new(JobName("other".into()), Incarnation(1))),
             table: table(name),
         }
     }

@@ -115,7 +115,7 @@ impl Assembler {
         (self.meta_schema, self.reverse_job) = (meta_schema, reverse_job);
     }
 
-    /// Configures the assembler for changes that are only observed, never applied. In this mode it skips all statements and any
+    /// Configures the assembler for changes that are only observed, never applied. In this mode it only reports statements, and skips any
     /// rows that do not match the known table definition. These would otherwise end the stream or be refused.
     pub(crate) fn set_observe_only(&mut self) {
         self.is_observing = true;
@@ -492,11 +492,7 @@ impl Assembler {
             )),
             Verb::Xa => self.xa_statement(query, end),
             Verb::Other if open.is_void => self.commit(end),
-            Verb::Other if self.is_observing => {
-                // The rows of CREATE TABLE … SELECT follow in the same transaction.
-                open.is_in_body |= query.text.ends_with(b" START TRANSACTION");
-                if open.is_in_body { Ok(None) } else { self.commit(end) }
-            }
+            Verb::Other if self.is_observing => self.observe_statement(query, seconds, end),
             Verb::Other if open.is_skipped && open.is_in_body => Ok(None),
             Verb::Other => {
                 let statement = Statement::new(query, self.scope.session_of(query, seconds), end);
@@ -507,6 +503,30 @@ impl Assembler {
                 self.read_statement(&statement)
             }
         }
+    }
+
+    fn observe_statement(&mut self, query: &Query<'_>, seconds: u32, end: u64) -> Assembled {
+        let statement = Statement::new(query, self.scope.session_of(query, seconds), end);
+        let position = self.position(end);
+        let Some(open) = &mut self.open else {
+            return Err(self.broken("a statement outside of a transaction"));
+        };
+        let event = match statement.effect(&self.scope, &open.gtid, open.commit_us, position) {
+            Effect::None { .. } => None,
+            Effect::SchemaChange(ddl) => ddl.origin.is_local().then_some(ReaderEvent::Statement),
+            Effect::Refused(_) => Some(ReaderEvent::Statement),
+        };
+        // The rows of CREATE TABLE … SELECT follow in the same transaction.
+        open.is_in_body |= query.text.ends_with(b" START TRANSACTION");
+        if open.is_in_body {
+            return Ok(event);
+        }
+        let commit = self.commit(end)?;
+        if event.is_none() {
+            return Ok(commit);
+        }
+        commit.into_iter().for_each(|commit| self.ready.push_front(commit));
+        Ok(event)
     }
 
     fn read_statement(&mut self, statement: &Statement<'_>) -> Assembled {
