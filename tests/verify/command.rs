@@ -269,7 +269,8 @@ fn repair_writes_exactly_the_rows_that_differ() {
     cluster.await_same_schema(Duration::from_secs(5));
     cluster.on_source(&["UPDATE {}.a SET v = CONCAT(v, '!')", "DELETE FROM {}.bag WHERE n = 2"]);
     cluster.await_same_schema(Duration::from_secs(20));
-    assert_eq!(cluster.status()["state"], "streaming", "the job goes on over repaired rows");
+    // The state comes from gossip, and may still show the resynchronization for a moment.
+    cluster.await_state("streaming");
 }
 
 #[test]
