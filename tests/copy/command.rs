@@ -313,8 +313,9 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Eve' WHERE id = 1"]);
     assert_output(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
+    user.cluster
+        .run(&user.target, &["UPDATE {}.customers SET name = 'Ann' WHERE id = 1"]);
     assert_output(user.copy(&["--restart"]), 2, &["--existing-table"]);
-    assert_output(user.copy(&["--restart", "--existing-table", "sync"]), 0, &["equal"]);
 
     // The DDL is a view, because new tables can arrive faster than a job on a busy machine creates them.
     for write in [
@@ -346,6 +347,11 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
         &["Resuming", "Created trigger", "is equal", "Only the target has: view"],
     );
     user.cluster.run(&user.target, &["DROP VIEW {}.best"]);
+    assert_eq!(user.difference(), None);
+
+    let damage = ["DROP TRIGGER {}.audited", "UPDATE {}.customers SET name = 'Eve' WHERE id = 1"];
+    user.cluster.run(&user.target, &damage);
+    assert_output(user.copy(&["--existing-table", "sync"]), 0, &["is equal"]);
     assert_eq!(user.difference(), None);
 }
 

@@ -183,8 +183,8 @@ fn incompatible_update_is_refused_by_every_interface() {
     let other_target = original.replace(&port, &port.replace(&servers().target.port.to_string(), "1"));
     let address = |field: &str| cluster.peers.any().run_field(field);
     for (what, text, told) in [
-        ("source.start", other_start, "peer purge live"),
-        ("sink.meta_schema", other_meta, "peer purge live"),
+        ("source.start", other_start, "peer resync live"),
+        ("sink.meta_schema", other_meta, "peer resync live"),
         ("sink.port", other_target, "peer stop live"),
     ] {
         std::fs::write(&file, &text).unwrap();

@@ -734,7 +734,7 @@ async fn large_transaction_applies_without_the_row_event_privilege() {
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
-async fn copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
+async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table() {
     let fixture = TargetFixture::new("copy").await;
     let mut target = fixture.copying("a").await;
     let high = peer::core::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
@@ -752,6 +752,9 @@ async fn copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     let mut target = fixture.acquire("b").await;
     let copy = &target.progress().copy[0];
     assert_eq!((copy.cursor.as_ref(), copy.rows, copy.is_done), (Some(&high), 2, false));
+    target.table_manager().reset(SchemaId(0)).await.expect("emptied");
+    assert!(fixture.rows().await.is_empty());
+    target.apply_chunk(&chunk).await.expect("applied");
     let last = Chunk {
         table: SchemaId(0),
         low: Some(high),
@@ -761,10 +764,11 @@ async fn copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     };
     target.apply_chunk(&last).await.expect("applied");
     assert!(target.progress().copy[0].is_done);
-    target.table_manager().reset(SchemaId(0)).await.expect("emptied");
-    assert!(fixture.rows().await.is_empty());
+    target.table_manager().reset(SchemaId(0)).await.expect("reset");
+    assert_eq!(fixture.rows().await.len(), 3);
     target.close().await;
     let copy = fixture.acquire("c").await.progress().copy[0].clone();
+    assert!(copy.is_resyncing());
     assert_eq!((copy.cursor, copy.rows, copy.is_done), (None, 0, false));
 }
 

@@ -99,23 +99,19 @@ fn rows_saved_by_skipping_one_truncate_are_left() {
 #[test]
 #[ignore = "needs MySQL"]
 fn exchanged_unique_values_are_repaired_without_losing_target_only_columns() {
-    for filter in ["", "[filter]\nskip = [\"dml.delete\"]\n"] {
-        let builder = TestCluster::builder("resyncwider").tables(&["t"]);
-        let mut cluster = builder.columns("id INT PRIMARY KEY, v CHAR(1) UNIQUE").one_peer().build();
-        cluster.job.extra = filter.into();
-        cluster.start_job();
-        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-        cluster.await_caught_up(&["t"]);
-        cluster.on_target(&[
-            "ALTER TABLE {}.t ADD note INT",
-            "DELETE FROM {}.t",
-            "INSERT INTO {}.t VALUES (1, 'b', 10), (2, 'a', 20)",
-        ]);
-        resync(&cluster, &cluster.job.name, &[]);
-        cluster.await_rows(servers().target, "1a,2b");
-        assert_eq!(cluster.target_number("SELECT SUM(id * note) FROM {}.t"), 50);
-        assert_eq!(unique_keys(&cluster), 2);
-    }
+    let builder = TestCluster::builder("resyncwider").tables(&["t"]);
+    let cluster = builder.columns("id INT PRIMARY KEY, v CHAR(1) UNIQUE").one_peer().start();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    cluster.await_caught_up(&["t"]);
+    cluster.on_target(&[
+        "ALTER TABLE {}.t ADD note INT",
+        "DELETE FROM {}.t",
+        "INSERT INTO {}.t VALUES (1, 'b', 10), (2, 'a', 20)",
+    ]);
+    resync(&cluster, &cluster.job.name, &[]);
+    cluster.await_rows(servers().target, "1a,2b");
+    assert_eq!(cluster.target_number("SELECT SUM(id * note) FROM {}.t"), 50);
+    assert_eq!(unique_keys(&cluster), 2);
 }
 
 #[test]

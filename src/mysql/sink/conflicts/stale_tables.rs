@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use crate::core::resync::definition::has_same_order;
-use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
+use crate::core::resync::ownership::{OwnedRows, TableOwnership};
 use crate::core::row::change::Key;
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::sql::name::is_same_name;
@@ -29,8 +29,8 @@ pub(crate) struct StaleTable {
     /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
     /// cannot be encoded, so a comparison treats them as missing.
     pub overflow: Option<String>,
-    /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row could lose
-    /// data that the job does not own, or it cannot be found because the key is functional.
+    /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
+    /// the columns that only the target has, or it cannot be found because the key is functional.
     relaxable_keys: Vec<Index>,
     /// The condition for rows that come after the chunks written so far.
     unwritten: String,
@@ -68,8 +68,8 @@ impl StaleTable {
             index.kind == IndexKind::Unique
                 && table.key.as_ref().is_none_or(|key| key.index != index.name)
                 && !ownership.foreign_indexes.contains(&index.name)
-                && ownership.writers == OtherWriters::None
-                && (!ownership.has_all_rows() || !ownership.has_all_columns() || index.is_functional())
+                && ownership.is_sole_writer()
+                && (!ownership.has_all_columns() || index.is_functional())
         };
         let found = Column::all(&current);
         let overflow = table.columns.iter().filter_map(|column| {
