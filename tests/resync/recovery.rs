@@ -122,3 +122,21 @@ fn archive_follows_the_schema_changes_that_it_has_missed() {
     cluster.await_rows(servers().target, "1a,2b,3b");
     assert_eq!(cluster.target_number("SELECT SUM(old) FROM {}.t"), 7);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn foreign_key_left_by_an_interrupted_online_schema_change_is_dropped() {
+    let cluster = TestCluster::builder("resyncleftkey").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.t (id) ON DELETE CASCADE)"]);
+    cluster.submit_tables(&["t", "child"]);
+    cluster.await_state("streaming");
+    cluster.on_target(&[
+        "SET foreign_key_checks = 0",
+        "ALTER TABLE {}.child DROP FOREIGN KEY child_ibfk_1",
+        "ALTER TABLE {}.child ADD CONSTRAINT stale FOREIGN KEY (id) REFERENCES {}._t_old (id) ON DELETE CASCADE",
+    ]);
+    resync(&cluster, &cluster.job.name, &[]);
+    let keys = "SELECT GROUP_CONCAT(referenced_table_name) FROM information_schema.referential_constraints \
+        WHERE constraint_schema = '{}'";
+    assert_eq!(cluster.text(&servers().target, keys), "t");
+}

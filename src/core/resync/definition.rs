@@ -6,7 +6,9 @@ use crate::core::resync::ownership::{OtherWriters, TableOwnership};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{Likeness, column_likeness, index_likeness};
+use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::index::Index;
+use crate::core::scope::online_tool::is_helper_table;
 use crate::core::sql::name::has_name;
 use crate::core::table::compatibility::{can_store, column_difference};
 use crate::core::table::schema::{Column, TableSchema};
@@ -142,6 +144,11 @@ pub(crate) fn alignment(
     after
         .foreign_keys
         .retain(|key| before.foreign_keys.contains(key) || !is_present(key));
+    // A job that was interrupted during an online schema change may have left a foreign key on the tool's old table.
+    let is_listed = |table: &TableDefinition, own: &ForeignKey| table.foreign_keys.iter().any(|key| key.parent == own.parent);
+    let is_left = |own: &&ForeignKey| is_helper_table(&own.parent.table) && !is_listed(&before, own) && !is_listed(wanted, own);
+    let left: Vec<ForeignKey> = current.foreign_keys.iter().filter(is_left).cloned().collect();
+    before.foreign_keys.extend(left);
     after
         .checks
         .retain(|check| before.checks.contains(check) || current.checks.iter().all(|own| own.name != check.name));
