@@ -47,12 +47,12 @@ fn unportable_column_is_filled_from_the_source_unless_the_target_generates_it() 
         "{report}"
     );
     cluster.on_source(&["ALTER TABLE {}.computed ADD r DOUBLE DEFAULT (RAND())"]);
-    let random = "SELECT IFNULL(GROUP_CONCAT(ROUND(r, 6) ORDER BY id), '') FROM {}.computed";
     let default = "SELECT IFNULL(MAX(column_default), '') FROM information_schema.columns \
                    WHERE table_schema = '{}' AND column_name = 'r'";
     until("the new column has the source's values", Duration::from_secs(30), || {
+        // The two servers print a DOUBLE differently, so the values are not compared as text.
         let is_equal = cluster.text(&servers().target, default) == "rand()"
-            && cluster.text(&servers().target, random) == cluster.text(&servers().source, random);
+            && cluster.runtime.block_on(cluster.difference("computed")).is_none();
         is_equal.then_some(())
     });
     assert_eq!(cluster.text(&servers().target, generated), "computed");

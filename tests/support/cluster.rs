@@ -404,6 +404,7 @@ impl TestCluster {
 
     /// Waits until every table is equal on both sides.
     pub fn await_equal(&self, limit: Duration) {
+        assert!(!self.tables.is_empty(), "the cluster was built without tables to compare");
         let start = std::time::Instant::now();
         for table in &self.tables {
             loop {
