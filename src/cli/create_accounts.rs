@@ -13,7 +13,7 @@ use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
 use crate::config::secrets::{NewPassword, SecretError, SecretStore};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::check::grants::{AccountGrants, JobGrants};
+use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode, address};
@@ -45,7 +45,15 @@ pub(super) fn run(
     is_json: bool,
 ) -> Result<(), CommandError> {
     let store = secret::store(place)?;
-    let JobGrants { source, target } = JobGrants::new(spec);
+    let JobGrants { source, target } = if options.switch {
+        spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
+        JobGrants::for_switch(spec)
+    } else {
+        JobGrants::new(spec)
+    };
+    let mut optional = Vec::new();
+    optional.extend(options.row_events.then_some(GrantRequirement::RowEvents));
+    optional.extend(options.objects.then_some(GrantRequirement::Objects));
     let mut planned = Vec::new();
     for (task, side, grants) in [(Task::Source, "source", source), (Task::Sink, "target", target)] {
         if !["both", side].contains(&sides) {
@@ -54,14 +62,21 @@ pub(super) fn run(
         if task == Task::Sink && spec.sink.as_mysql().is_none() {
             terminal::eprint_line("Kafka has no account to create; `peer grants` prints the ACLs that the job needs.");
         } else {
-            let statements = grants.to_apply(options.row_events).map_err(CommandError::invalid)?;
+            let statements = grants.to_apply(&optional).map_err(CommandError::invalid)?;
             planned.push(((task, side), grants, statements));
         }
     }
     command_runtime()?.block_on(async {
         let mut accounts = Vec::new();
-        for (side, grants, statements) in planned {
-            accounts.push((NewAccount::check(spec, side, grants, options, &store).await?, statements));
+        for (side, grants, mut statements) in planned {
+            let account = NewAccount::check(spec, side, grants, options, &store).await?;
+            // No version comment can name the privileges that only older servers need.
+            let flavor = account.admin.flavor();
+            if options.objects || options.switch && flavor.definer_privileges() == ["SUPER"] {
+                let privilege = flavor.definer_privileges()[0];
+                statements.push(format!("GRANT {privilege} ON *.* TO {}", account.grants.account));
+            }
+            accounts.push((account, statements));
         }
         let mut created = Vec::new();
         for (account, statements) in accounts {

@@ -9,7 +9,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::{DatabaseSpec, TlsMode};
 
-const FORM: &str = "mysql://USER@HOST[:PORT]/SCHEMA";
+const FORM: &str = "mysql://USER@HOST[:PORT][/SCHEMA]";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UrlKind {
@@ -58,10 +58,16 @@ impl DatabaseUrl {
                 kind: UrlKind::Kafka | UrlKind::Stdout,
                 ..
             } => Err(("scheme", "a source that is not MySQL".to_owned())),
-            Self { path: None, .. } => Err(("schema", "nothing after the host".to_owned())),
             url => Ok(url),
         });
-        match (source, Self::parse(target)) {
+        let is_whole_server = source.as_ref().is_ok_and(|source| source.path.is_none());
+        let target = Self::parse(target).and_then(|url| match url.kind {
+            UrlKind::Mysql if is_whole_server && url.path.is_some() => {
+                Err(("schema", "a schema, although the source URL has none".to_owned()))
+            }
+            _ => Ok(url),
+        });
+        match (source, target) {
             (Ok(source), Ok(target)) => Ok((source, target)),
             (source, target) => {
                 let fault = |(side, url): (&str, Result<Self, (&str, String)>)| {
@@ -216,7 +222,6 @@ mod tests {
         for (url, part) in [
             ("me:secret@old/shop", "scheme"),
             ("kafka://old/shop", "scheme"),
-            ("mysql://me:secret@old", "schema"),
             ("mysql://me:secret@old/shop/orders", "schema"),
             ("mysql://me:secret@old:99999/shop", "port"),
             ("mysql://me:1/secret@old/shop", "password or schema"),

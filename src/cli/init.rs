@@ -25,7 +25,7 @@ The target may also be kafka://HOST:PORT/TOPIC_PREFIX. No server is contacted.";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
 pub struct Init {
-    /// mysql://[USER@]HOST[:PORT]/SCHEMA
+    /// mysql://[USER@]HOST[:PORT][/SCHEMA]; without a schema, all user schemas
     source: String,
     /// mysql://[USER@]HOST[:PORT][/SCHEMA]
     target: String,
@@ -64,6 +64,11 @@ impl Init {
         terminal::eprint_line(&format!(
             "Wrote {file}.\nNext (with two sites, use --apply=source in one and --apply=target in the other):\n  peer grants {file} --apply    creates the accounts, and stores their passwords for the peer on this machine\n  peer submit {file} --wait     checks and starts the job"
         ));
+        if source.path.is_none() {
+            terminal::eprint_line(
+                "To let `peer grants --apply` limit the accounts to your schemas, first name them in [[tables]].",
+            );
+        }
         if source.password.is_some() || target.password.is_some() {
             terminal::eprint_line(
                 "The password in the URL was not written. For an existing account, store it with `peer secret set`.",
@@ -81,7 +86,15 @@ pub(super) fn print_job(text: &str, is_json: bool) {
     }
 }
 
-/// A job that replicates one schema.
+/// The `[[tables]]` and `[[exclude]]` entries of a job file, each as a schema and an optional table. Without a rule, all user schemas are
+/// replicated.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TableChoice {
+    pub rules: Vec<(String, Option<String>)>,
+    pub excludes: Vec<(String, Option<String>)>,
+}
+
+#[derive(Clone)]
 pub(super) struct NewJob<'a> {
     pub name: JobName,
     pub source: &'a DatabaseUrl,
@@ -90,8 +103,7 @@ pub(super) struct NewJob<'a> {
     pub ignores_binlog: bool,
     pub existing_table: Option<&'a str>,
     pub format: Option<&'a str>,
-    /// Tables that the rule for the whole schema would skip, so each needs its own `[[tables]]` rule.
-    pub named_tables: &'a [String],
+    pub tables: TableChoice,
 }
 
 impl<'a> NewJob<'a> {
@@ -112,17 +124,17 @@ impl<'a> NewJob<'a> {
             ignores_binlog: false,
             existing_table: None,
             format: None,
-            named_tables: &[],
+            tables: TableChoice {
+                rules: source.path.iter().map(|schema| (schema.clone(), None)).collect(),
+                excludes: Vec::new(),
+            },
         }
     }
 
-    pub(super) fn schema(&self) -> &'a str {
-        self.source.path.as_deref().unwrap_or_default()
-    }
-
-    /// The schema on the target, or the prefix of the topics.
-    pub(super) fn target_name(&self) -> &'a str {
-        self.target.path.as_deref().unwrap_or(self.schema())
+    /// The schema on a MySQL target, if it has another name than the source's.
+    pub(super) fn renamed_schema(&self) -> Option<&'a str> {
+        let is_renamed = self.target.kind == UrlKind::Mysql && self.target.path != self.source.path;
+        self.target.path.as_deref().filter(|_| is_renamed)
     }
 
     pub(super) fn text_for_cluster(&self) -> Result<String, CommandError> {
@@ -176,33 +188,41 @@ impl<'a> NewJob<'a> {
             line(key("binlog", json!(false)), "exact only while nothing writes to the source");
         }
         line(PLACEMENT.replace("SIDE", "source"), "");
-        line("\n[[tables]]".into(), "");
-        line(
-            key("schema", json!(self.schema())),
-            "all of its tables, including those created later",
-        );
-        line(
-            "#table = \"orders\"".into(),
-            "one table, or a /pattern/; repeat [[tables]] for more",
-        );
-        line("#where = \"id < 1000\"".into(), "only these rows");
-        line(
-            "#columns = [\"id\", \"total\"]".into(),
-            "only these columns, which must include the key",
-        );
-        let is_renamed = self.target.kind == UrlKind::Mysql && self.target_name() != self.schema();
-        let to = is_renamed.then(|| key("to", json!({ "schema": self.target_name() })));
-        to.iter().for_each(|to| line(to.clone(), ""));
-        for table in self.named_tables {
-            let rule = [
-                "\n[[tables]]".to_owned(),
-                key("schema", json!(self.schema())),
-                key("table", json!(table)),
-            ];
-            rule.into_iter().chain(to.clone()).for_each(|setting| line(setting, ""));
+        let example = self.source.path.as_deref().unwrap_or("shop");
+        if self.tables.rules.is_empty() {
+            line("\n#[[tables]]".into(), "without any, all user schemas are replicated");
+            line(format!("#{}", key("schema", json!(example))), "one schema, or a /pattern/");
+        }
+        for (at, (schema, table)) in self.tables.rules.iter().enumerate() {
+            line("\n[[tables]]".into(), "");
+            let comment = table
+                .as_ref()
+                .map_or("all of its tables, including those created later", |_| "");
+            line(key("schema", json!(schema)), comment);
+            if let Some(table) = table {
+                line(key("table", json!(table)), "");
+            } else if at == 0 {
+                line(
+                    "#table = \"orders\"".into(),
+                    "one table, or a /pattern/; repeat [[tables]] for more",
+                );
+                line("#where = \"id < 1000\"".into(), "only these rows");
+                line(
+                    "#columns = [\"id\", \"total\"]".into(),
+                    "only these columns, which must include the key",
+                );
+            }
+            if let Some(schema) = self.renamed_schema() {
+                line(key("to", json!({ "schema": schema })), "");
+            }
+        }
+        for (schema, table) in &self.tables.excludes {
+            line("\n[[exclude]]".into(), "");
+            line(key("schema", json!(schema)), "");
+            table.iter().for_each(|table| line(key("table", json!(table)), ""));
         }
         line("\n#[[exclude]]".into(), "never replicated, even if a [[tables]] rule matches");
-        line(format!("#{}", key("schema", json!(self.schema()))), "");
+        line(format!("#{}", key("schema", json!(example))), "");
         line("#table = \"audit_log\"".into(), "one table, or a /pattern/");
         line("\n[sink]".into(), "");
         self.connection(self.target, "target")
@@ -223,9 +243,8 @@ impl<'a> NewJob<'a> {
             } else {
                 "debezium-json"
             });
-            let prefix = self
-                .target_name()
-                .replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
+            let prefix = self.target.path.as_deref().or(self.source.path.as_deref()).unwrap_or("mysql");
+            let prefix = prefix.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
             line(key("topic_prefix", json!(prefix)), "topics are named PREFIX.SCHEMA.TABLE");
             line(
                 key("format", json!(format)),

@@ -244,7 +244,6 @@ error_codes! {
     ForeignSessions = 1831,
     ReplicaIdCollision = 1832,
     SourcePurgeBacklog = 1833,
-    KeylessTableTooLarge = 1834,
     CascadesToKafka = 1836,
 
     // Checks of the cluster

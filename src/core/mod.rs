@@ -19,6 +19,7 @@ pub mod format;
 pub(crate) mod glob;
 pub mod health;
 pub mod ids;
+pub(crate) mod inventory;
 pub mod job;
 pub mod job_pattern;
 pub mod json;

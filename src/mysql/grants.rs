@@ -72,6 +72,10 @@ impl Grants {
         }
     }
 
+    pub(crate) fn flavor(&self) -> Flavor {
+        self.flavor
+    }
+
     /// The account as GRANT names it, `'user'@'host'`.
     pub(crate) fn account(&self) -> &str {
         &self.account

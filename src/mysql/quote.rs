@@ -40,6 +40,12 @@ pub(crate) fn text(value: &str) -> String {
     format!("'{}'", value.replace('\'', "''"))
 }
 
+/// Returns string literals for `IN (…)`. The list is valid even without a value.
+pub(crate) fn text_list(values: &[String]) -> String {
+    let literals: Vec<String> = values.iter().map(|value| text(value)).chain(["NULL".to_owned()]).collect();
+    literals.join(", ")
+}
+
 /// Returns a hex literal, `x'…'`.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut sql = String::new();

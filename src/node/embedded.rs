@@ -3,26 +3,43 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use tempfile::TempDir;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::actors::requests::check::check_job;
 use crate::actors::requests::target_commands;
+use crate::actors::verify::runs;
 use crate::commands::error::CommandError;
+use crate::commands::inspect::status::{Status, StatusView};
+use crate::commands::job::holds::Stop;
 use crate::commands::{self, Command, CommandResponse, RequestContext};
 use crate::config::cluster::parse_cluster;
 use crate::config::flags::Overrides;
 use crate::config::secrets::KnownPassword;
 use crate::core::access::caller::Caller;
+use crate::core::check::report::Checks;
+use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId};
 use crate::core::job::spec::JobSpec;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::supervision::PeerStage;
+use crate::core::verify::report::{VerifyReport, VerifyRequest};
+use crate::flow::join::unwrap_join;
+use crate::flow::sink::verify_feed::VerifyFeed;
 use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
+use crate::mysql::verify::comparison::await_applied;
 use crate::node::startup::RunningNode;
 use crate::node::{Mode, disable_core_dumps, ports};
 use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;
 use crate::transport::key::ClusterKey;
+
+/// Interval at which the sink's state is read from memory. Its status is published only once a second.
+const FEED_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) struct EmbeddedPeer {
     parts: RunningNode,
@@ -66,6 +83,76 @@ impl EmbeddedPeer {
         commands::answer(&self.parts.handle, &context, command).await
     }
 
+    /// Runs the checks of `peer submit`. If `is_resumed`, the target's tables may have rows.
+    pub(crate) async fn check(&self, spec: &JobSpec, is_resumed: bool) -> Checks {
+        check_job(&self.parts.handle, spec, is_resumed).await
+    }
+
+    pub(crate) async fn status(&self, spec: &JobSpec) -> Result<StatusView, CommandError> {
+        match self.run(Command::Status(Status { job: spec.name.clone() })).await? {
+            CommandResponse::Status(status) => Ok(status),
+            _ => unreachable!("a command has its own answer"),
+        }
+    }
+
+    fn feed(&self, spec: &JobSpec) -> Option<VerifyFeed> {
+        self.parts.handle.me().verify_feeds().get(&first_incarnation(spec))
+    }
+
+    /// Waits until the job has created its tables, and at most `tables_left` of them lack rows or indexes.
+    pub(crate) async fn await_copy(&self, spec: &JobSpec, tables_left: usize) {
+        while self
+            .feed(spec)
+            .and_then(|feed| feed.uncopied_tables())
+            .is_none_or(|count| count > tables_left)
+        {
+            sleep(FEED_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the job has applied `executed`, and returns the last transaction that has changed the target.
+    ///
+    /// # Errors
+    /// The job has stopped, or makes no progress.
+    pub(crate) async fn last_change_up_to(
+        &self,
+        spec: &JobSpec,
+        executed: TransactionSet,
+    ) -> Result<Option<TransactionId>, CommandError> {
+        let applied = runs::applied(&self.parts.handle, &first_incarnation(spec));
+        let waited = await_applied(&applied, &executed).await;
+        waited.map_err(|error| CommandError::failed(Fault::new(error.code(), "target", error.message(), "", error.fix())))?;
+        Ok(self.feed(spec).and_then(|feed| feed.last_change()))
+    }
+
+    /// Begins to compare all tables in the background, each as soon as it is copied. The returned future yields the report.
+    pub(crate) fn compare(&self, spec: &JobSpec) -> impl Future<Output = Result<VerifyReport, Fault>> + use<> {
+        let peer = self.parts.handle.clone();
+        let job = spec.name.clone();
+        let request = VerifyRequest {
+            one_of: 1,
+            copy_run: Some(rand::random()),
+            ..VerifyRequest::default()
+        };
+        let task = tokio::spawn(async move { peer.verifications().complete(&peer, &job, request).await });
+        let task = AbortOnDropHandle::new(task);
+        async move { unwrap_join(task.await) }
+    }
+
+    pub(crate) fn running_comparison(&self, spec: &JobSpec) -> Option<VerifyReport> {
+        self.parts.handle.verifications().running(&first_incarnation(spec))
+    }
+
+    /// Stops the job and fences it out, so that it commits nothing afterwards.
+    pub(crate) async fn stop_job(&self, spec: &JobSpec) -> Result<(), CommandError> {
+        let stop = Stop {
+            job: spec.name.clone(),
+            fence: true,
+            hide: false,
+        };
+        self.run(Command::Stop(stop)).await.map(drop)
+    }
+
     /// Returns whether an earlier run of this job left its progress on the target. Errors are ignored here, because the job's
     /// check reports them.
     pub(crate) async fn has_progress(&self, spec: &JobSpec) -> bool {
@@ -83,11 +170,16 @@ impl EmbeddedPeer {
         purged.map_err(CommandError::failed)
     }
 
-    /// Deletes this run's progress from the target.
+    /// Stops the job, and deletes its progress from the target.
     ///
     /// # Errors
     /// The target is unreachable or returns an error, or another run has taken over.
     pub(crate) async fn forget_progress(&self, spec: &JobSpec) -> Result<(), CommandError> {
+        let stop = Stop {
+            job: spec.name.clone(),
+            ..Stop::default()
+        };
+        self.run(Command::Stop(stop)).await?;
         let peer = &self.parts.handle;
         let Some(record) = peer.record(&spec.name) else {
             return Ok(());

@@ -108,18 +108,6 @@ fn access(fixture: &CheckFixture) -> Vec<Case> {
             .teardown(ServerRole::Source, &["DROP ROLE IF EXISTS {u}_role"])
             .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE"),
-        case("a table without a key that is too large", "PEER1834")
-            .setup(
-                ServerRole::Source,
-                &[
-                    "CREATE TABLE {s}.large (v LONGBLOB)",
-                    "INSERT INTO {s}.large SELECT REPEAT('x', 10485760) FROM (VALUES ROW(1), ROW(2), ROW(3), ROW(4), ROW(5), ROW(6), ROW(7)) v",
-                    "ANALYZE TABLE {s}.large",
-                ],
-            )
-            .teardown(ServerRole::Source, &["DROP TABLE {s}.large"])
-            .spec(table(fixture, "large"))
-            .warns("{s}.large (about")
             .fixed(ServerRole::Source),
         case("an account that may not lock", "PEER1829")
             .setup(ServerRole::Source, &GRANTED)

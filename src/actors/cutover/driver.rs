@@ -8,11 +8,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::actors::cutover::preparation::{SINK_TIMEOUT, ServerPair, compare};
+use crate::actors::cutover::preparation::{ServerPair, compare};
 use crate::actors::cutover::readiness::{failback_of, format_objects, streaming_status};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::actors::verify::runs::SINK_TIMEOUT;
 use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
 use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerReply};

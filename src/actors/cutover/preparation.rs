@@ -2,9 +2,6 @@
 //! schema objects and `AUTO_INCREMENT` counters to the target.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::RemoteServer;
@@ -15,10 +12,6 @@ use crate::core::fault::Fault;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::redactable;
 use crate::core::verify::report::{VerifyReport, VerifyRequest};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait for a job to have a running sink. It is longer than another peer needs to take over the job.
-pub(super) const SINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The source and the target of a cut-over, as the readiness check found them.
 pub(super) struct ServerPair<'a> {
@@ -98,11 +91,7 @@ impl<'a> ServerPair<'a> {
                 ErrorCode::LockConflict => "end the target transaction that is using this object's table; to find it, query \
                      information_schema.INNODB_TRX on the target"
                     .into(),
-                ErrorCode::MissingPrivilege => format!(
-                    "run `peer grants {} --switch`, and execute the commented-out statements for --objects",
-                    self.spec.name
-                )
-                .into(),
+                ErrorCode::MissingPrivilege => format!("run `peer grants {} --switch --objects --apply`", self.spec.name).into(),
                 ErrorCode::SecretUseForbidden => fault.fix.clone(),
                 _ if fault.found.to_string().contains("answered error 1419") => {
                     "run SET GLOBAL log_bin_trust_function_creators = ON on the target and leave it on during the switch. \
@@ -168,19 +157,7 @@ pub(super) async fn compare(
         ..VerifyRequest::default()
     };
     let job = &spec.name;
-    let mut order = Some(whole.clone());
-    let mut seen_at = Instant::now();
-    let report = loop {
-        let record = peer.record(job).unwrap_or_default();
-        match peer.verifications().ask(peer, &record, order.take()).await {
-            Ok(Some(report)) if report.order != whole => order = Some(whole.clone()),
-            Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,
-            Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
-            Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
-            _ => order = Some(whole.clone()),
-        }
-        sleep(POLL_INTERVAL).await;
-    };
+    let report = peer.verifications().complete(peer, job, whole).await?;
     let definition = report
         .tables
         .iter()

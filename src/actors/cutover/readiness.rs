@@ -16,7 +16,7 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::{abbreviated_list, one_line};
-use crate::core::scope::selection::choose_one;
+use crate::core::scope::selection::{SelectedTable, choose_one};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries::with_primaries;
@@ -79,6 +79,11 @@ pub(super) fn format_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObj
     abbreviated_list(&objects.into_iter().map(ToString::to_string).collect::<Vec<_>>())
 }
 
+/// Returns how the job would replicate a new table of this schema; `None` unless it selects the whole schema.
+fn any_table(spec: &JobSpec, schema: &str) -> Option<SelectedTable> {
+    choose_one(&spec.tables, &spec.selection, &TableName::new(schema, "any table"))
+}
+
 struct Readiness<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
@@ -137,7 +142,7 @@ impl Readiness<'_> {
         let peer = self.peer;
         let spec = self.spec;
         let tables = job_tables(peer.me(), spec).await;
-        let schemas: BTreeSet<String> = tables.iter().map(|table| table.source.schema.clone()).collect();
+        let mut schemas: BTreeSet<String> = tables.iter().map(|table| table.source.schema.clone()).collect();
         if schemas.is_empty() {
             return self.refuse(
                 "cannot list the job's tables on the source",
@@ -145,10 +150,16 @@ impl Readiness<'_> {
                 "see `peer status JOB`, and try again",
             );
         }
-        self.cutover.schemas = schemas.into_iter().collect();
-        let targets: BTreeSet<_> = tables.iter().map(|table| table.target.schema.clone()).collect();
+        let mut targets: BTreeSet<_> = tables.iter().map(|table| table.target.schema.clone()).collect();
         let survey =
             |task, schemas| async move { RemoteServer::new(peer, spec, task).ask(&ServerCommand::Survey(schemas)).await };
+        // The job may also select schemas that have no table, but only views or routines.
+        let listed = survey(Task::Source, Vec::new()).await.map(|reply| reply.survey.schemas);
+        for chosen in listed.iter().flatten().filter_map(|schema| any_table(spec, schema)) {
+            schemas.insert(chosen.name.schema);
+            targets.insert(chosen.to.schema);
+        }
+        self.cutover.schemas = schemas.into_iter().collect();
         match tokio::join!(
             survey(Task::Source, self.cutover.schemas.clone()),
             survey(Task::Sink, targets.into_iter().collect::<Vec<_>>())
@@ -208,7 +219,7 @@ impl Readiness<'_> {
                 self.refuse(
                     &found,
                     "the privileges required for a switch",
-                    "run the statements that `peer grants JOB --switch` prints; on MySQL 5.7, include the GRANT SUPER statement",
+                    "run `peer grants JOB --switch --apply`",
                 );
             }
         }
@@ -491,8 +502,7 @@ impl Readiness<'_> {
         let target = &target.survey;
         // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
         // schema.
-        let is_whole =
-            |schema: &str| choose_one(&self.spec.tables, &self.spec.selection, &TableName::new(schema, "any table")).is_some();
+        let is_whole = |schema: &str| any_table(self.spec, schema).is_some();
         let running = source
             .active
             .iter()
@@ -526,6 +536,17 @@ impl Readiness<'_> {
                 .filter(|_| target.sees_all)
                 .map(|object| format!("The target is missing {object}{carried}.")),
         );
+        let is_left = |object: &&ServerObject| {
+            let is_built_in = object.name.starts_with("mysql.");
+            object.kind == ObjectKind::User && !is_built_in && !target.objects.contains(object) && !missing.contains(object)
+        };
+        let left = format_objects(source.objects.iter().filter(is_left));
+        if target.sees_all && !left.is_empty() {
+            self.cutover.steps.push(format!(
+                "Note: a switch does not create roles, administrators or accounts without privileges on the job's schemas. The target \
+                 lacks {left}."
+            ));
+        }
         let writing = format_objects(
             missing
                 .iter()
@@ -578,7 +599,7 @@ impl Readiness<'_> {
             self.refuse(
                 &format!("the job's account is not allowed to {need}"),
                 "the privileges required for --objects",
-                "run `peer grants JOB --switch`, and execute the commented-out statements for --objects",
+                "run `peer grants JOB --switch --objects --apply`",
             );
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use itertools::Itertools;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -35,14 +35,14 @@ use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
-use crate::core::verify::request::{RowsRequest, RowsResponse};
+use crate::core::verify::request::{RowsRequest, RowsResponse, query_timeout};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::{session, tables};
-use crate::mysql::verify::comparison::{self, GetApplied, IsRecopied, QuerySource, VerifyArgs};
+use crate::mysql::verify::comparison::{self, AwaitsCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::mysql::{credentials, preflight};
 use crate::timer::ticker;
@@ -51,10 +51,12 @@ use crate::wire::message::{Request, Response};
 
 /// Timeout for the response from the sink's peer. Below the 10 s command timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
-/// Timeout for one digest request to the source.
-const DIGEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval at which the report is saved on the target. It bounds the work that is repeated after an interruption.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long to wait for a job to have a running sink. It is longer than another peer needs to take over the job.
+pub(crate) const SINK_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) const NOT_HERE: FlowError =
     FlowError::Ended("both sides were being compared, because the job no longer runs on this peer");
@@ -126,6 +128,35 @@ impl Verifications {
             Ok(Ok(Response::Refused(fault))) => Err(fault.into_inner()),
             _ => Err(not_running(&record.name)),
         }
+    }
+
+    /// Runs a comparison to its end, continuing even if the sink moves to another peer.
+    ///
+    /// # Errors
+    /// The job has had no sink for `SINK_TIMEOUT`.
+    pub(crate) async fn complete(&self, peer: &PeerHandle, job: &JobName, request: VerifyRequest) -> Result<VerifyReport, Fault> {
+        let mut order = Some(request.clone());
+        let mut seen_at = Instant::now();
+        loop {
+            let record = peer.record(job).unwrap_or_default();
+            match self.ask(peer, &record, order.take()).await {
+                Ok(Some(report)) if report.order != request => order = Some(request.clone()),
+                Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => return Ok(report),
+                Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
+                Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
+                _ => order = Some(request.clone()),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the progress of the comparison that is running on this peer, if any.
+    pub(crate) fn running(&self, job: &JobId) -> Option<VerifyReport> {
+        let reports = self.reports.lock();
+        reports
+            .get(job)
+            .filter(|known| known.is_running())
+            .map(Comparison::current_report)
     }
 
     pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
@@ -239,7 +270,11 @@ impl Verifications {
         }
         let sink = spec.require_mysql("`peer verify`")?;
         let target = Ownership::new(sink);
-        let (mut tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
+        let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
+        let awaits_copy = order.copy_run.map(|_| awaits_copy(peer, &job));
+        for row in copy.iter_mut().filter(|_| awaits_copy.is_some()) {
+            (row.is_done, row.lacks_indexes) = (true, false);
+        }
         let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
         if !is_comparable(peer, &job.name, &order).await {
             return Err(not_running(&job.name));
@@ -297,6 +332,7 @@ impl Verifications {
                 applied(peer, &job)
             },
             is_copied_again: recopy_detector(&target, &job, copy),
+            awaits_copy,
             report: sender.clone(),
         };
         info!(job = %job, tables = report.tables.len(), "comparison started");
@@ -374,8 +410,9 @@ impl Verifications {
         };
         let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
         let address = me.address_of(source).ok_or_else(gone)?;
-        let answered = timeout(DIGEST_TIMEOUT, me.endpoint().request(address, &question)).await;
-        match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIMEOUT })?? {
+        let limit = query_timeout(table);
+        let answered = timeout(limit, me.endpoint().request(address, &question)).await;
+        match answered.map_err(|_| FlowError::Silent { limit })?? {
             Response::RowsDigested(answer) => Ok(answer.into_inner()),
             Response::Examined(report) => Err(report
                 .into_inner()
@@ -508,9 +545,7 @@ pub(super) async fn begin(
             .iter()
             .flat_map(|before| &before.tables)
             .find(|known| known.source == name);
-        let is_copied = copy
-            .iter()
-            .all(|row| row.table != table.name || row.is_done && !row.lacks_indexes);
+        let is_copied = copy.iter().all(|row| row.table != table.name || row.is_complete());
         let target = table.target_name();
         let siblings = shards[target].iter().filter(|(other, _)| *other != table.name);
         let foreign = writers.iter().filter(|writer| {
@@ -656,10 +691,20 @@ fn interrupted(mut report: VerifyReport) -> VerifyReport {
     report
 }
 
-pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
+pub(crate) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
     let feeds = peer.me().verify_feeds().clone();
     let job = job.clone();
     Arc::new(move || feeds.get(&job).map(|feed| feed.applied()))
+}
+
+fn awaits_copy(peer: &PeerHandle, job: &JobId) -> AwaitsCopy {
+    let feeds = peer.me().verify_feeds().clone();
+    let peer = peer.clone();
+    let job = job.clone();
+    Arc::new(move |table| match feeds.get(&job) {
+        Some(feed) => !feed.is_copied(table),
+        None => !peer.record(&job.name).is_some_and(|record| is_finished(&record)),
+    })
 }
 
 /// Returns a function that checks whether a table has been copied again since the comparison began. `before` is the copy state at

@@ -1,48 +1,70 @@
-//! `peer copy`: copies a schema in one process (docs/guides/copy.md).
+//! `peer copy`: copies a schema or a whole server in one process (docs/guides/copy.md).
 //!
-//! The command submits an ordinary job to a peer inside this process, and controls the job with ordinary commands. The progress
-//! is stored on the target under the job's name. That name is derived from the source server and both schemas, so a second run
-//! can resume without any local state.
+//! The command lists everything in scope (`scope`), and has an ordinary job copy the tables, on a peer inside this process (`job`). It
+//! copies the other objects itself (`objects`). The job's progress is stored on the target, so a second run can resume without any
+//! local state.
 
+mod advice;
+mod job;
+mod objects;
+mod report;
 mod run;
+mod scope;
 
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::copy::run::CopyRun;
+use crate::cli::copy::advice::failed;
+use crate::cli::copy::job::{EarlierRun, JobChoice, UNLOGGED_SUFFIX};
+use crate::cli::copy::run::{CopyEnds, CopyRun};
+use crate::cli::copy::scope::{CopyScope, job_pattern};
 use crate::cli::database_url::{DatabaseUrl, UrlKind};
 use crate::cli::init::{NewJob, print_job};
 use crate::cli::login;
 use crate::commands::error::CommandError;
 use crate::config::secrets::KnownPassword;
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{Secret, StartPoint};
+use crate::core::inventory::{ItemFilter, ItemPattern};
+use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::core::scope::selection::needs_exact_name;
 use crate::core::stable_hash::hash64;
-use crate::core::table::schema::TableName;
-use crate::mysql::source::tables;
+use crate::mysql::session::Session;
+use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
 
 const HELP: &str = "\
-Example: peer copy mysql://me@old/shop mysql://me@new/shop
+Examples: peer copy mysql://me@old/shop mysql://me@new/shop
+          peer copy mysql://me@old mysql://me@new --users --exclude 'tmp_*'
 
-Checks both servers, copies the tables, compares both sides, and creates the
-views, routines, triggers and events. Run it again to resume an interrupted copy.
+Copies and compares the tables, then creates the views, routines, triggers and
+events. Exit code 0 means that all of them are verified, and that the source was
+not written meanwhile. Run it again to resume an interrupted copy.
+A PATTERN is [KIND:]SCHEMA[.NAME], or [KIND:]NAME if the URL names a schema.
+It may contain * and ?. Examples: shop.log_*, trigger:*, account:web@%.
 A password is read from the URL, PEER_SOURCE_PASSWORD or PEER_TARGET_PASSWORD,
 MYSQL_PWD, ~/.my.cnf, or a prompt. No cluster is needed.";
 
-/// Copy a schema in one step, without a cluster
+/// Copy a schema or a server, without a cluster
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
 pub struct CopyCommand {
-    /// mysql://USER@HOST[:PORT]/SCHEMA
+    /// mysql://USER@HOST[:PORT][/SCHEMA]; without a schema, all user schemas
     source: String,
     /// A MySQL URL, kafka://HOST[:PORT]/TOPIC_PREFIX, or - for JSON lines
     target: String,
+    /// Copy only what matches; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    include: Vec<String>,
+    /// Leave out what matches; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Also copy accounts, roles and grants; they are printed first
+    #[arg(long)]
+    users: bool,
+    /// Only check the servers, and report what would be copied
+    #[arg(long, conflicts_with = "print_job")]
+    dry_run: bool,
     /// Keep replicating changes after the copy, until Ctrl-C
     #[arg(long)]
     follow: bool,
@@ -67,30 +89,15 @@ impl CopyCommand {
     /// Returns the exit code.
     pub(super) fn run(&self, is_json: bool) -> Result<u8, CommandError> {
         let (source, target) = DatabaseUrl::pair(&self.source, &self.target)?;
-        let is_mysql = target.kind == UrlKind::Mysql;
-        let inapplicable = if is_mysql {
-            self.format.as_ref().map(|_| "--format")
-        } else {
-            self.existing_table.as_ref().map(|_| "--existing-table")
-        };
-        if let Some(flag) = inapplicable {
-            return Err(CommandError::usage(
-                flag,
-                "a flag that does not apply to this kind of target",
-                "",
-                "remove the flag",
-            ));
-        }
-        if self.restart && is_mysql && self.existing_table.is_none() {
-            return Err(CommandError::usage(
-                "--restart",
-                "--existing-table is missing; it specifies what to do with the rows that are already copied",
-                "",
-                "add --existing-table drop",
-            ));
-        }
+        self.check_flags(&source, &target)?;
         if self.print_job {
-            print_job(&self.job(&source, &target).text_for_cluster()?, is_json);
+            let mut job = self.job(&source, &target);
+            let filter = self.filter(source.path.as_deref());
+            job.tables.excludes = filter.excludes.iter().filter_map(job_pattern).collect();
+            if !filter.includes.is_empty() {
+                job.tables.rules = filter.includes.iter().filter_map(job_pattern).collect();
+            }
+            print_job(&job.text_for_cluster()?, is_json);
             return Ok(0);
         }
         let runtime = tokio::runtime::Runtime::new()
@@ -99,6 +106,39 @@ impl CopyCommand {
         // Do not wait for the tasks, because a write to standard output blocks for as long as the reader is stalled.
         runtime.shutdown_background();
         outcome
+    }
+
+    fn check_flags(&self, source: &DatabaseUrl, target: &DatabaseUrl) -> Result<(), CommandError> {
+        let is_mysql = target.kind == UrlKind::Mysql;
+        let is_renamed = target
+            .path
+            .as_ref()
+            .is_some_and(|schema| Some(schema) != source.path.as_ref());
+        let inapplicable = [
+            ("--format", is_mysql && self.format.is_some()),
+            ("--existing-table", !is_mysql && self.existing_table.is_some()),
+            ("--users", !is_mysql && self.users),
+        ];
+        let (flag, found, fix) = if let Some((flag, _)) = inapplicable.into_iter().find(|(_, is_given)| *is_given) {
+            (flag, "a flag that does not apply to this kind of target", "remove the flag")
+        } else if self.restart && is_mysql && self.existing_table.is_none() {
+            let found = "--existing-table is missing; it specifies what to do with the rows that are already copied";
+            ("--restart", found, "add --existing-table sync")
+        } else if self.users && is_renamed {
+            let found = "the schema has another name on the target, but the grants name the source's";
+            ("--users", found, "keep the schema's name, or create the accounts yourself")
+        } else {
+            return Ok(());
+        };
+        Err(CommandError::usage(flag, found, "", fix))
+    }
+
+    fn filter(&self, schema: Option<&str>) -> ItemFilter {
+        let patterns = |texts: &[String]| texts.iter().map(|text| ItemPattern::new(text, schema)).collect();
+        ItemFilter {
+            includes: patterns(&self.include),
+            excludes: patterns(&self.exclude),
+        }
     }
 
     fn job<'a>(&'a self, source: &'a DatabaseUrl, target: &'a DatabaseUrl) -> NewJob<'a> {
@@ -115,9 +155,14 @@ impl CopyCommand {
     }
 
     async fn copy(&self, mut source: DatabaseUrl, mut target: DatabaseUrl, is_json: bool) -> Result<u8, CommandError> {
-        let (source_password, source_uuid, tool_tables) = connect_url(&mut source, "source").await?;
-        let (target_password, target_uuid, _) = connect_url(&mut target, "target").await?;
-        if source_uuid == target_uuid {
+        let (source_password, from) = connect_url(&mut source, "source").await?;
+        let (target_password, mut to) = connect_url(&mut target, "target").await?;
+        let (source_database, mut source_session) = from.expect("a source is a MySQL server");
+        let mut target_session = to.as_mut().map(|(_, session)| session);
+        if target_session
+            .as_ref()
+            .is_some_and(|session| session.server_uuid() == source_session.server_uuid())
+        {
             return Err(CommandError::usage(
                 "target",
                 "the target is the source server itself, or a clone with the same server_uuid",
@@ -125,55 +170,107 @@ impl CopyCommand {
                 "copy to another server",
             ));
         }
-        let [logged, unlogged] = [false, true].map(|ignores_binlog| {
-            let job = self.job(&source, &target);
-            let identity = hash64(&[
-                source_uuid.as_bytes(),
-                job.schema().as_bytes(),
-                job.target_name().as_bytes(),
-                &[u8::from(ignores_binlog)],
-            ]);
-            // Even without `--follow`, the job follows the binlog until it has caught up, so that a resumed copy includes the
-            // changes made while it was interrupted. A copy to standard output cannot be resumed, so it does not need this.
-            let follows = !ignores_binlog && (self.follow || target.kind != UrlKind::Stdout);
-            let start = if follows {
-                StartPoint::Snapshot
-            } else {
-                StartPoint::SnapshotOnly
-            };
-            NewJob {
-                name: JobName(format!("copy-{identity:016x}")),
-                start,
-                ignores_binlog,
-                named_tables: &tool_tables,
-                ..job
-            }
-        });
-        let secrets = [&logged, &unlogged].map(|job| {
+        session::prepare(&mut source_session).await.map_err(failed)?;
+        let job = self.job(&source, &target);
+        let schema = source.path.as_deref();
+        let scope = CopyScope::read(
+            self,
+            schema,
+            job.renamed_schema(),
+            &mut source_session,
+            target_session.as_deref_mut(),
+        )
+        .await?;
+        let earlier = match target_session {
+            Some(session) => EarlierRun::find(session, &scope).await.map_err(failed)?,
+            None => None,
+        };
+        let identity = format!(
+            "{:?}",
+            (
+                source_session.server_uuid(),
+                schema,
+                &target.path,
+                &self.include,
+                &self.exclude
+            )
+        );
+        let name = earlier.as_ref().map_or_else(
+            || format!("copy-{:016x}", hash64(&[identity.as_bytes()])),
+            |earlier| earlier.name.clone(),
+        );
+        source_session.close().await;
+        let mut ends = CopyEnds {
+            source: source_database,
+            target: None,
+            kind: target.kind,
+            subject: schema.unwrap_or("The server").to_owned(),
+        };
+        if let Some((database, session)) = to {
+            session.close().await;
+            ends.target = Some(database);
+        }
+        let jobs = self.jobs(job, &name, &scope);
+        let secrets = jobs.iter().flat_map(|job| {
             [
                 (job.secret("source"), source_password.clone()),
                 (job.secret("target"), target_password.clone()),
             ]
         });
-        let peer = EmbeddedPeer::start(secrets.concat()).await?;
-        let mut run = CopyRun::new(&peer, self, is_json);
+        let choice = match scope.tables().next() {
+            None if self.follow => return Err(CommandError::usage("--follow", "no table is selected", "", "remove the flag")),
+            None => None,
+            Some(_) => Some(JobChoice {
+                logged: jobs[0].spec()?,
+                unlogged: jobs[1].spec()?,
+                earlier,
+            }),
+        };
+        let peer = EmbeddedPeer::start(secrets.collect()).await?;
+        let mut run = CopyRun::new(&peer, self, ends, scope, is_json);
         let outcome = tokio::select! {
             biased;
             () = interrupted() => None,
-            outcome = run.copy(&logged, &unlogged) => Some(outcome),
+            outcome = Box::pin(run.copy(choice)) => Some(outcome),
         };
-        let outcome = run.end(outcome, target.kind);
+        let outcome = run.end(outcome);
         tokio::select! {
             () = peer.stop() => {}
             () = interrupted() => {}
         }
         outcome
     }
+
+    /// Returns the job that reads the binary log, and the one that does not.
+    fn jobs<'a>(&self, job: NewJob<'a>, name: &str, scope: &CopyScope) -> [NewJob<'a>; 2] {
+        // Even without `--follow`, the job follows the binlog until it has caught up, so that a resumed copy includes the changes
+        // made while it was interrupted. A copy to standard output cannot be resumed, so it does not need this.
+        let follows = self.follow || job.target.kind != UrlKind::Stdout;
+        let logged = NewJob {
+            name: JobName(name.to_owned()),
+            start: if follows {
+                StartPoint::Snapshot
+            } else {
+                StartPoint::SnapshotOnly
+            },
+            tables: scope.table_choice(),
+            ..job
+        };
+        let unlogged = NewJob {
+            name: JobName(format!("{name}{UNLOGGED_SUFFIX}")),
+            start: StartPoint::SnapshotOnly,
+            ignores_binlog: true,
+            ..logged.clone()
+        };
+        [logged, unlogged]
+    }
 }
 
-/// Logs in to the server, and adds the user name to `url`. Returns the password, the server's UUID (MySQL only), and the source
-/// tables that a job skips unless it names them explicitly.
-async fn connect_url(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword, String, Vec<String>), CommandError> {
+/// Logs in to the server, and adds the user name to `url`. Returns the password, and the login and session of a MySQL server.
+async fn connect_url(
+    url: &mut DatabaseUrl,
+    side: &str,
+) -> Result<(KnownPassword, Option<(DatabaseSpec, Session)>), CommandError> {
     let policy = SecretPolicy::new([SecretUse::Read, SecretUse::Write], AllowedSchemas::default());
     let mut password = KnownPassword {
         text: String::new(),
@@ -185,37 +282,15 @@ async fn connect_url(url: &mut DatabaseUrl, side: &str) -> Result<(KnownPassword
         if url.user.is_some() {
             password.text = login::account(url, side)?.1;
         }
-        return Ok((password, String::new(), Vec::new()));
+        return Ok((password, None));
     }
-    let (database, mut session) = login::log_in(url, side).await?;
-    let schema = url.path.as_deref().unwrap_or_default();
-    let mut tool_tables = match side {
-        "source" => tables::tables_in_schema(&mut session, schema)
-            .await
-            .map_err(|error| CommandError::failed(error.fault()))?,
-        _ => Vec::new(),
-    };
-    if side == "source" && tool_tables.is_empty() {
-        let found = format!(
-            "the schema does not exist, has no tables, or `{}` lacks SELECT on the whole schema",
-            database.user
-        );
-        return Err(CommandError::failed(Fault::new(
-            ErrorCode::NoTableSelected,
-            format!("schema `{schema}` of the source"),
-            found,
-            "",
-            "check the schema name and the account's SELECT privilege",
-        )));
+    let (database, session) = login::log_in(url, side).await?;
+    if let Secret::Text(text) = &database.password {
+        password.text.clone_from(text);
     }
-    tool_tables.retain(|table| needs_exact_name(&TableName::new(schema, table)));
-    let uuid = session.server_uuid().to_owned();
-    session.close().await;
-    if let Secret::Text(text) = database.password {
-        password.text = text;
-    }
-    (url.user, password.certificates) = (Some(database.user), database.tls_certificate.into_iter().collect::<Vec<_>>());
-    Ok((password, uuid, tool_tables))
+    password.certificates.extend(database.tls_certificate.clone());
+    url.user = Some(database.user.clone());
+    Ok((password, Some((database, session))))
 }
 
 async fn interrupted() {

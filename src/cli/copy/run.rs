@@ -1,150 +1,381 @@
 //! The steps of `peer copy`, and what it prints. Only the result is written to standard output. If the target is `-`, the records
 //! are written there instead.
 
-use std::ops::ControlFlow;
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::cli::copy::CopyCommand;
+use crate::cli::copy::advice::{START_OVER, copy_fault, failed, for_copy, reworded};
+use crate::cli::copy::job::{AcceptedJob, JobChoice};
+use crate::cli::copy::objects::ObjectCopier;
+use crate::cli::copy::report::{self, CopyResult};
+use crate::cli::copy::scope::CopyScope;
 use crate::cli::database_url::UrlKind;
-use crate::cli::init::NewJob;
-use crate::cli::poll::poll;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::watch;
-use crate::commands::arguments::JobText;
+use crate::commands::ResponseText;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::inspect::status::{Status, StatusView};
-use crate::commands::inspect::verify::{Verify, VerifyView};
+use crate::commands::inspect::status::StatusView;
+use crate::commands::inspect::verify::{VerifyView, verdict};
 use crate::commands::job::check;
-use crate::commands::job::holds::Stop;
-use crate::commands::job::submit::Submit;
 use crate::commands::text::{WIDTH_DEFAULT, duration_ms, plural, wrapped};
-use crate::commands::{Command, CommandResponse, ResponseText};
 use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 use crate::core::health::summary::JobPhase;
-use crate::core::job::spec::JobSpec;
-use crate::core::verify::report::VerifyReport;
-use crate::mysql::program_copy::{CopiedPrograms, SchemaOnServer, columns_checksum, copy_programs};
+use crate::core::inventory::{ItemKind, ItemOutcome};
+use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::verify::report::{TableResult, VerifyReport};
+use crate::mysql::source::binlog::positions::executed_in_every_form;
+use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
 use crate::telemetry::terminal;
+use crate::timer::ticker;
 
-const POLL: Duration = Duration::from_millis(200);
-/// How long to wait before checking whether the source is still being written to. It is longer than the source's heartbeat
-/// interval, so by then the job knows about all earlier commits.
-const HEARTBEAT_WAIT: Duration = Duration::from_millis(1500);
+const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum time for which a source is observed if it was written just before the copy. Without it, a small copy could end between
+/// two writes of a running application.
+const OBSERVATION: Duration = Duration::from_millis(1100);
+
+/// The two ends of a copy.
+pub(super) struct CopyEnds {
+    pub source: DatabaseSpec,
+    /// `None` unless the target is a MySQL server.
+    pub target: Option<DatabaseSpec>,
+    pub kind: UrlKind,
+    /// What is copied, for messages: the name of the schema, or the server.
+    pub subject: String,
+}
 
 pub(super) struct CopyRun<'a> {
     peer: &'a EmbeddedPeer,
     flags: &'a CopyCommand,
+    ends: CopyEnds,
+    scope: CopyScope,
+    result: CopyResult,
     is_json: bool,
     progress: ProgressDisplay,
-    /// Whether the job was accepted. If it was, the target may have changed.
+    began: Instant,
+    /// Whether the target may have changed.
     has_begun: bool,
 }
 
 impl<'a> CopyRun<'a> {
-    pub(super) fn new(peer: &'a EmbeddedPeer, flags: &'a CopyCommand, is_json: bool) -> Self {
+    pub(super) fn new(peer: &'a EmbeddedPeer, flags: &'a CopyCommand, ends: CopyEnds, scope: CopyScope, is_json: bool) -> Self {
         Self {
             peer,
             flags,
+            ends,
+            scope,
+            result: CopyResult::default(),
             is_json,
             progress: ProgressDisplay::new(),
+            began: Instant::now(),
             has_begun: false,
         }
     }
 
-    /// Runs the copy, and returns the exit code. It uses the job `logged`, which reads the binary log. If that is not possible,
-    /// it falls back to `unlogged`, which does not need the log.
-    pub(super) async fn copy(&mut self, logged: &NewJob<'_>, unlogged: &NewJob<'_>) -> Result<u8, CommandError> {
-        let began = Instant::now();
-        let spec = self.submit(logged.spec()?, unlogged.spec()?).await?;
+    /// Runs the copy. `choice` is `None` if there is no table to copy.
+    pub(super) async fn copy(&mut self, choice: Option<JobChoice>) -> Result<(), CommandError> {
+        let job = match choice {
+            Some(choice) => Some(self.accept(choice).await?),
+            None => None,
+        };
+        self.announce();
+        if self.flags.dry_run {
+            let inventory = &self.scope.inventory;
+            let text = format!("{}Nothing was copied, because of --dry-run.", report::plan_text(inventory));
+            self.print(&text, &json!({ "binlog": self.result.uses_binlog, "inventory": inventory }));
+            return if inventory.has_failed() { Err(self.failure()) } else { Ok(()) };
+        }
         self.has_begun = true;
-        let StatusView { copy, totals, .. } = self.watch(&spec, logged.schema(), is_current).await?;
-        // A job that has ended reports no counts.
-        let counts = copy
-            .rows
-            .zip(copy.tables)
-            .map(|(rows, tables)| format!("{} in {}", plural(rows, "row"), plural(tables, "table")));
-        self.print_message(&format!(
-            "Copied {} ({}).",
-            counts.as_deref().unwrap_or("all tables"),
-            duration_ms(began.elapsed().as_millis() as u64)
-        ));
-        let mut result = json!({ "binlog": !spec.source.endpoint.ignores_binlog });
-        let mut verdict = format!(
-            "{} is copied. The records were not compared with the source.",
-            logged.schema()
-        );
-        let mut is_still_written = false;
-        if spec.sink.as_mysql().is_some() {
-            let source = SchemaOnServer {
-                database: &spec.source.endpoint,
-                schema: logged.schema(),
-            };
-            let columns = || async move {
-                columns_checksum(source)
-                    .await
-                    .map_err(|error| CommandError::failed(error.fault()))
-            };
-            let columns_before = columns().await?;
-            let comparison = self.compare(&spec, logged.schema()).await?;
-            let is_equal = comparison.report.as_ref().is_some_and(VerifyReport::proves_equal) && comparison.refusal().is_none();
-            (result["equal"], result["comparison"]) = (is_equal.into(), json!(comparison.report));
-            if !is_equal {
-                self.print(logged.target.kind, comparison.text(WIDTH_DEFAULT).trim_end(), &result);
-                return Err(not_equal(&spec));
-            }
-            verdict = format!(
-                "{} is equal on both sides: {} compared.",
-                logged.schema(),
-                plural(comparison.report.as_ref().map_or(0, VerifyReport::rows), "row")
+        if let Some(mut objects) = self.objects().await? {
+            objects.create_schemas().await.map_err(failed)?;
+            objects.close().await;
+        }
+        if let Some(job) = &job {
+            job.submit(self.peer).await?;
+            self.copy_tables(job).await?;
+        }
+        let spec = job.as_ref().map(|job| &job.spec);
+        if self.ends.target.is_some() {
+            self.finish(spec).await?;
+        } else {
+            let text = format!(
+                "{} is copied. The records were not compared with the source.",
+                self.ends.subject
             );
-            if !self.flags.follow && !spec.source.endpoint.ignores_binlog {
-                sleep(HEARTBEAT_WAIT).await;
-                is_still_written = self.watch(&spec, logged.schema(), is_current).await?.totals.rows != totals.rows
-                    || columns().await? != columns_before;
-                result["source_still_written"] = is_still_written.into();
+            self.print(&text, &json!({ "binlog": self.result.uses_binlog }));
+            if self.scope.inventory.has_failed() {
+                return Err(self.failure());
             }
-            if is_still_written {
-                verdict = format!(
-                    "{} is copied and showed no difference. However, the source is still being written to, and later changes are \
-                     not copied. To copy those changes, drop the target's triggers and run the command again.",
-                    logged.schema()
-                );
-            }
-            let programs = self.copy_programs(&spec, logged).await?;
-            if !programs.skipped.is_empty() {
-                verdict.push_str(" See above for the objects that were not created.");
-            }
-            if !programs.only_on_target.is_empty() {
-                verdict.push_str(&format!(" Only the target has: {}.", programs.only_on_target.join(", ")));
-            }
-            result["objects"] = json!(programs);
         }
-        if !self.flags.follow && !is_still_written {
-            self.peer
-                .run(Command::Stop(Stop {
-                    job: spec.name.clone(),
-                    ..Stop::default()
-                }))
-                .await?;
-            self.peer.forget_progress(&spec).await?;
+        match spec {
+            Some(spec) if self.flags.follow => {
+                self.print_message("Following changes until Ctrl-C.");
+                self.watch(spec, std::future::pending(), |_| false)
+                    .await
+                    .map(drop::<Option<Infallible>>)
+            }
+            Some(spec) => self.peer.forget_progress(spec).await,
+            None => Ok(()),
         }
-        self.print(logged.target.kind, &verdict, &result);
-        if self.flags.follow {
-            self.print_message("Following changes until Ctrl-C.");
-            self.watch(&spec, logged.schema(), |_| false).await?;
+    }
+
+    /// Checks the job, and prints its warnings.
+    async fn accept(&mut self, choice: JobChoice) -> Result<AcceptedJob, CommandError> {
+        let job = choice.accept(self.peer, self.flags).await.map_err(|refusal| {
+            let mut refusal = for_copy(refusal);
+            refusal.faults.0.extend(self.scope.missing_privileges.clone());
+            refusal
+        })?;
+        self.result.uses_binlog = !job.spec.source.endpoint.ignores_binlog;
+        check::lines(&job.warnings, WIDTH_DEFAULT)
+            .lines()
+            .for_each(|line| self.progress.println(line));
+        job.notes.iter().for_each(|note| self.print_message(note));
+        Ok(job)
+    }
+
+    /// Prints what the user should know before the target is changed.
+    fn announce(&self) {
+        for sentence in report::details(&self.scope.inventory, ItemOutcome::Failed) {
+            self.print_message(&sentence);
         }
-        Ok(0)
+        if let Some(missing) = self
+            .scope
+            .missing_privileges
+            .as_ref()
+            .filter(|_| self.flags.dry_run || self.scope.inventory.has_failed())
+        {
+            self.progress.println(&missing.to_string());
+        }
+        if !self.scope.accounts.is_empty() {
+            self.print_message("These accounts are to be created, each with its password from the source:");
+        }
+        self.scope
+            .accounts
+            .iter()
+            .for_each(|account| self.progress.println(&account.to_string()));
+    }
+
+    /// Waits until the tables are copied, and compares them unless the source is found to be written.
+    async fn copy_tables(&mut self, job: &AcceptedJob) -> Result<(), CommandError> {
+        let peer = self.peer;
+        let spec = &job.spec;
+        // The comparison can begin with the copy only if no schema change has to be replicated.
+        let is_compared = self.ends.target.is_some();
+        let mut comparison = None;
+        if is_compared && self.result.uses_binlog && !job.is_resumed && !self.flags.follow {
+            self.watch(spec, peer.await_copy(spec, usize::MAX), |_| false).await?;
+            comparison = Some(peer.compare(spec));
+            self.watch(spec, peer.await_copy(spec, 0), |_| false).await?;
+        } else {
+            let is_current = |status: &StatusView| status.state == JobPhase::Done || status.health.caught_up;
+            self.watch(spec, std::future::pending::<()>(), is_current).await?;
+        }
+        let tables = plural(self.scope.tables().count() as u64, "table");
+        self.print_message(&format!(
+            "Copied {tables} ({}).",
+            duration_ms(self.began.elapsed().as_millis() as u64)
+        ));
+        if !is_compared {
+            return Ok(());
+        }
+        if self.scope.was_written_recently && !self.flags.follow {
+            sleep_until(self.began + OBSERVATION).await;
+        }
+        if self.result.uses_binlog && !self.flags.follow && self.has_replicated_writes(spec).await? {
+            self.result.is_source_written = true;
+            return Ok(());
+        }
+        let comparing = comparison.unwrap_or_else(|| peer.compare(spec));
+        let report = self
+            .watch(spec, comparing, |_| false)
+            .await?
+            .expect("only the comparison ends the wait");
+        self.record_comparison(report.map_err(|fault| for_copy(CommandError::failed(fault)))?);
+        Ok(())
+    }
+
+    fn record_comparison(&mut self, report: VerifyReport) {
+        let results: HashMap<&str, &TableResult> = report.tables.iter().map(|result| (result.source.as_str(), result)).collect();
+        for item in self.scope.inventory.pending(ItemKind::Table) {
+            let outcome = match results.get(format!("{}.{}", item.schema, item.name).as_str()) {
+                Some(result) if result.is_equal() => Ok(String::new()),
+                Some(result) => Err(reworded(&verdict(result, &report.order))),
+                None => Err("it was not compared".to_owned()),
+            };
+            self.scope.inventory.record(&item, outcome);
+        }
+        if !report.proves_equal() {
+            let mut differing = report.clone();
+            differing.tables.retain(|result| !result.is_equal());
+            let view = VerifyView {
+                name: self.ends.subject.clone(),
+                report: Some(differing),
+            };
+            view.text(WIDTH_DEFAULT)
+                .lines()
+                .skip(1)
+                .for_each(|line| self.progress.println(line));
+        }
+        self.result.comparison = Some(report);
+    }
+
+    /// Catches up with the source, and returns whether it has changed a table of the copy since this run began.
+    async fn has_replicated_writes(&mut self, spec: &JobSpec) -> Result<bool, CommandError> {
+        let mut source = session::connect(&self.ends.source).await.map_err(failed)?;
+        let executed = executed_in_every_form(&mut source).await.map_err(failed)?;
+        source.close().await;
+        if executed == self.scope.executed {
+            return Ok(false);
+        }
+        let applying = self.peer.last_change_up_to(spec, executed);
+        let last = self
+            .watch(spec, applying, |_| false)
+            .await?
+            .expect("only the job's progress ends the wait");
+        Ok(last
+            .map_err(for_copy)?
+            .is_some_and(|gtid| !self.scope.executed.contains(&gtid)))
+    }
+
+    async fn is_source_written(&mut self, spec: Option<&JobSpec>) -> Result<bool, CommandError> {
+        let mut source = session::connect(&self.ends.source).await.map_err(failed)?;
+        let has_changed = self
+            .scope
+            .has_changed(&mut source, !self.result.uses_binlog)
+            .await
+            .map_err(failed)?;
+        source.close().await;
+        match spec.filter(|_| self.result.uses_binlog && !has_changed) {
+            Some(spec) => self.has_replicated_writes(spec).await,
+            None => Ok(has_changed),
+        }
+    }
+
+    /// Copies everything other than tables, and prints the result. With `--follow`, only a table that differs is an error.
+    async fn finish(&mut self, spec: Option<&JobSpec>) -> Result<(), CommandError> {
+        use ItemKind::{Event, Function, Procedure, View};
+        let is_following = self.flags.follow;
+        let has_tables = !self.result.is_source_written && !self.has_failed(ItemKind::Table);
+        if has_tables && let Some(mut objects) = self.objects().await? {
+            let kinds: &[ItemKind] = if is_following {
+                &[Function, Procedure, View]
+            } else {
+                &[Function, Procedure, View, Event]
+            };
+            objects.copy_accounts_and_programs(kinds).await.map_err(failed)?;
+            let only_on_target = objects.only_on_target().await.map_err(failed)?;
+            objects.close().await;
+            self.result.only_on_target = only_on_target;
+        }
+        if !is_following && !self.result.is_source_written {
+            self.result.is_source_written = self.is_source_written(spec).await?;
+        }
+        if has_tables && !is_following && !self.result.is_source_written {
+            // Stop the job before any triggers are created, so that they do not fire for replicated rows.
+            if let Some(spec) = spec {
+                self.peer.stop_job(spec).await?;
+            }
+            self.copy_final_objects().await?;
+        }
+        if !is_following {
+            self.scope.inventory.close(match (self.result.is_source_written, has_tables) {
+                (true, _) => "the source is still being written",
+                (false, false) => "left for a run in which all tables are equal",
+                (false, true) => "triggers are created only when everything else is verified",
+            });
+        }
+        let inventory = &self.scope.inventory;
+        for sentence in [ItemOutcome::Verified, ItemOutcome::Failed]
+            .into_iter()
+            .flat_map(|outcome| report::details(inventory, outcome))
+        {
+            self.print_message(&sentence);
+        }
+        let mut text = self.result.text(inventory, &self.ends.subject);
+        let mut json = self.result.json(inventory);
+        if is_following && has_tables {
+            text +=
+                "\nThe tables showed no difference. Triggers, events and counters are copied by a final run without --follow.";
+            json["equal"] = false.into();
+        }
+        self.print(&text, &json);
+        if self.result.is_equal(inventory) || is_following && has_tables {
+            Ok(())
+        } else {
+            Err(self.failure())
+        }
+    }
+
+    async fn copy_final_objects(&mut self) -> Result<(), CommandError> {
+        use ItemKind::{Counter, Sequence, Trigger};
+        let is_due = self
+            .scope
+            .inventory
+            .with_outcome(ItemOutcome::Pending)
+            .any(|item| [Counter, Sequence, Trigger].contains(&item.name.kind));
+        if is_due && let Some(mut objects) = self.objects().await? {
+            objects.copy_counters().await.map_err(failed)?;
+            objects.copy_triggers().await.map_err(failed)?;
+            objects.close().await;
+        }
+        Ok(())
+    }
+
+    fn has_failed(&self, kind: ItemKind) -> bool {
+        let mut failed = self.scope.inventory.with_outcome(ItemOutcome::Failed);
+        failed.any(|item| item.name.kind == kind)
+    }
+
+    /// Returns why the copy is incomplete, and what to do.
+    fn failure(&self) -> CommandError {
+        let rerun_differs = format!("run the command again; {START_OVER}");
+        let (found, fix) = if self.result.is_source_written {
+            let next = if self.result.uses_binlog {
+                "run the same command again; it applies the remaining changes"
+            } else {
+                "run the command with --restart --existing-table sync"
+            };
+            (
+                "the source is still being written, so the target lacks its latest changes".to_owned(),
+                format!("stop the writes on the source, and {next}"),
+            )
+        } else if self.has_failed(ItemKind::Table) {
+            let fix = format!("correct the differences above and {rerun_differs}");
+            (
+                "the comparison could not confirm that the tables are identical".to_owned(),
+                fix,
+            )
+        } else {
+            let failed: Vec<_> = self.scope.inventory.with_outcome(ItemOutcome::Failed).collect();
+            let example = failed
+                .iter()
+                .find(|item| item.name.kind != ItemKind::Trigger)
+                .or(failed.first());
+            let example = example.map(|item| item.name.pattern()).unwrap_or_default();
+            (
+                format!("{} could not be verified", plural(failed.len() as u64, "item")),
+                format!(
+                    "correct the causes above and run the same command again, or leave items out, as with --exclude '{example}'"
+                ),
+            )
+        };
+        let mut error = CommandError::failed(copy_fault("the copy is incomplete", &found, &fix));
+        if !self.result.is_source_written && !self.has_failed(ItemKind::Table) {
+            error.faults.0.extend(self.scope.missing_privileges.clone());
+        }
+        error
     }
 
     /// Finishes the output and tells the user how to continue. `outcome` is `None` if a signal interrupted the copy.
-    pub(super) fn end(self, outcome: Option<Result<u8, CommandError>>, target: UrlKind) -> Result<u8, CommandError> {
+    pub(super) fn end(self, outcome: Option<Result<(), CommandError>>) -> Result<u8, CommandError> {
         self.progress.finish();
-        let next = match target {
+        let next = match self.ends.kind {
             _ if !self.has_begun => "Nothing was changed.",
             UrlKind::Stdout => "The output ends here; a new run starts from the beginning.",
             UrlKind::Mysql if self.flags.follow => {
@@ -153,20 +384,17 @@ impl<'a> CopyRun<'a> {
             UrlKind::Mysql | UrlKind::Kafka => "Run the same command to continue.",
         };
         match outcome {
-            Some(outcome) => outcome.map_err(|mut error| {
+            Some(Ok(())) => Ok(0),
+            Some(Err(mut error)) => {
                 if self.has_begun && error.faults.0.iter().all(|fault| fault.code != ErrorCode::CopyFailed) {
-                    let fix = "correct the cause, then run the same command to continue; to start over, add --restart \
-                        --existing-table drop";
-                    error.faults.push(Fault::new(
-                        ErrorCode::CopyFailed,
-                        "the copy is incomplete",
-                        "",
-                        "",
-                        if target == UrlKind::Mysql { fix } else { next },
-                    ));
+                    let fix = match self.ends.kind {
+                        UrlKind::Mysql => &format!("correct the cause, then run the same command to continue; {START_OVER}"),
+                        UrlKind::Kafka | UrlKind::Stdout => next,
+                    };
+                    error.faults.push(copy_fault("the copy is incomplete", "", fix));
                 }
-                error
-            }),
+                Err(error)
+            }
             None => {
                 terminal::eprint_line(&format!("Interrupted. {next}"));
                 Ok(CommandErrorKind::Interrupted.exit_code())
@@ -174,167 +402,62 @@ impl<'a> CopyRun<'a> {
         }
     }
 
-    /// Submits `logged`, falling back to `unlogged`, and returns the job that was accepted. An interrupted copy resumes with the
-    /// same job that it started with.
-    async fn submit(&self, logged: JobSpec, unlogged: JobSpec) -> Result<JobSpec, CommandError> {
-        for spec in [&logged, &unlogged] {
-            if !self.peer.has_progress(spec).await {
-                continue;
-            }
-            if self.flags.restart {
-                self.peer.discard_earlier_run(spec).await?;
-                continue;
-            }
-            if self.flags.follow && spec.source.endpoint.ignores_binlog {
-                return Err(CommandError::usage(
-                    "--follow",
-                    "the interrupted copy was started without using the binary log",
-                    "",
-                    "finish the copy without --follow, or add --restart",
-                ));
-            }
-            self.print_message("Resuming the copy that an earlier run began.");
-            return self.submit_job(spec.clone(), true).await;
-        }
-        let refusal = match self.submit_job(logged, false).await {
-            Err(refusal) if refusal.kind == CommandErrorKind::Invalid && !self.flags.follow => refusal,
-            outcome => return outcome,
-        };
-        let spec = self.submit_job(unlogged, false).await?;
-        let cause = refusal
-            .faults
-            .0
-            .first()
-            .map(|fault| format!(" ({}: {})", fault.object, fault.found))
-            .unwrap_or_default();
-        let effect = match spec.sink.as_mysql() {
-            Some(_) => "The comparison at the end shows whether the copy is exact.",
-            None => "Otherwise, changes made during the copy may be missing, and this is not detected.",
-        };
-        self.print_message(&format!(
-            "The binary log cannot be used{cause}, so the copy is exact only if the source is not being written. {effect}"
-        ));
-        Ok(spec)
+    /// Returns `None` unless the target is a MySQL server.
+    async fn objects(&mut self) -> Result<Option<ObjectCopier<'_>>, CommandError> {
+        let Some(target) = &self.ends.target else { return Ok(None) };
+        let connecting = ObjectCopier::connect(&self.ends.source, target, &mut self.scope, self.flags.allow_stronger_definers);
+        connecting.await.map(Some).map_err(failed)
     }
 
-    async fn submit_job(&self, spec: JobSpec, adopt: bool) -> Result<JobSpec, CommandError> {
-        let submit = Submit {
-            file: JobText::from_spec(spec.clone()),
-            adopt,
-            ..Submit::default()
-        };
-        let CommandResponse::Submit(mut submitted) = self.peer.run(Command::Submit(submit)).await.map_err(with_flags)? else {
-            unreachable!("a command has its own answer")
-        };
-        if let Some(unreached) = submitted
-            .warnings
-            .iter()
-            .find(|check| check.finding.id == ErrorCode::TargetReachability)
-        {
-            return Err(CommandError::failed(Fault {
-                fix: "check the URL of the target".into(),
-                expected: String::new(),
-                ..unreached.finding.fault()
-            }));
-        }
-        let is_irrelevant = |code| match code {
-            ErrorCode::CascadesToKafka => !self.flags.follow,
-            ErrorCode::LockTablesPrivilege => spec.source.endpoint.ignores_binlog,
-            // These findings matter only for a job in a cluster, or are handled by `peer copy` itself.
-            ErrorCode::SourceTriggersAndEvents | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
-            _ => false,
-        };
-        submitted.warnings.retain(|check| !is_irrelevant(check.finding.id));
-        check::lines(&submitted.warnings, WIDTH_DEFAULT)
-            .lines()
-            .for_each(|line| self.progress.println(line));
-        Ok(spec)
-    }
-
-    /// Shows the job's progress until `is_reached` returns true.
-    async fn watch(
+    /// Shows the job's progress until `event` returns its value, or until `is_reached` returns true.
+    ///
+    /// # Errors
+    /// The job has failed or paused.
+    async fn watch<T>(
         &mut self,
         spec: &JobSpec,
-        schema: &str,
+        event: impl Future<Output = T>,
         is_reached: impl Fn(&StatusView) -> bool,
-    ) -> Result<StatusView, CommandError> {
+    ) -> Result<Option<T>, CommandError> {
+        let mut event = std::pin::pin!(event);
+        let mut ticks = ticker(STATUS_INTERVAL);
         let mut reported = None;
-        poll(POLL, Duration::ZERO, async || {
-            let CommandResponse::Status(mut status) = self.peer.run(Command::Status(Status { job: spec.name.clone() })).await?
-            else {
-                unreachable!("a command has its own answer")
-            };
-            if is_reached(&status) {
-                return Ok(ControlFlow::Break(status));
+        loop {
+            tokio::select! {
+                biased;
+                value = &mut event => return Ok(Some(value)),
+                _ = ticks.tick() => {}
             }
-            schema.clone_into(&mut status.name);
+            let mut status = self.peer.status(spec).await?;
+            if is_reached(&status) {
+                return Ok(None);
+            }
+            status.name.clone_from(&self.ends.subject);
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
-                return Err(with_flags(CommandError::failed(watch::stall_faults(&status))));
+                return Err(for_copy(CommandError::failed(watch::stall_faults(&status))));
             }
             if let Some(error) = status
                 .errors
                 .first()
                 .filter(|error| reported.replace(error.code) != Some(error.code))
             {
-                self.print_message(&format!("Retrying after {} {}", error.code, error.text));
+                self.print_message(&format!("Retrying after {} {}", error.code, reworded(&error.text)));
             }
-            self.progress.show(&status);
-            Ok(ControlFlow::Continue(()))
-        })
-        .await
-    }
-
-    async fn compare(&mut self, spec: &JobSpec, schema: &str) -> Result<VerifyView, CommandError> {
-        let start = Verify {
-            job: spec.name.clone(),
-            sample: 1,
-            ..Verify::default()
-        };
-        let mut next = start.clone();
-        poll(POLL, Duration::ZERO, async || {
-            let CommandResponse::Verify(mut view) = self.peer.run(Command::Verify(next.clone())).await? else {
-                unreachable!("a command has its own answer")
-            };
-            schema.clone_into(&mut view.name);
-            if !view.is_running() {
-                return Ok(ControlFlow::Break(view));
+            match self
+                .peer
+                .running_comparison(spec)
+                .filter(|_| status.state != JobPhase::Copying)
+            {
+                None => self.progress.show(&status),
+                report => self.progress.show_step(
+                    &VerifyView {
+                        name: status.name,
+                        report,
+                    }
+                    .progress(),
+                ),
             }
-            self.progress.show_step(&view.progress());
-            next = start.poll_command();
-            Ok(ControlFlow::Continue(()))
-        })
-        .await
-    }
-
-    async fn copy_programs(&self, spec: &JobSpec, job: &NewJob<'_>) -> Result<CopiedPrograms, CommandError> {
-        if !self.flags.follow {
-            // Stop the job before any triggers are created, so that they do not fire for replicated rows.
-            self.peer
-                .run(Command::Stop(Stop {
-                    job: spec.name.clone(),
-                    fence: true,
-                    hide: false,
-                }))
-                .await?;
         }
-        let from = SchemaOnServer {
-            database: &spec.source.endpoint,
-            schema: job.schema(),
-        };
-        let to = SchemaOnServer {
-            database: spec.sink.endpoint(),
-            schema: job.target_name(),
-        };
-        let programs = copy_programs(from, to, self.flags.follow, self.flags.allow_stronger_definers)
-            .await
-            .map_err(|error| CommandError::failed(error.fault()))?;
-        for object in &programs.created {
-            self.print_message(&format!("Created {object}."));
-        }
-        for object in &programs.skipped {
-            self.print_message(&format!("Not created: {object}."));
-        }
-        Ok(programs)
     }
 
     fn print_message(&self, text: &str) {
@@ -342,47 +465,11 @@ impl<'a> CopyRun<'a> {
             .println(&wrapped(text, usize::from(WIDTH_DEFAULT) - 2).join("\n  "));
     }
 
-    fn print(&self, target: UrlKind, text: &str, result: &serde_json::Value) {
+    fn print(&self, text: &str, result: &serde_json::Value) {
         let text = if self.is_json { result.to_string() } else { text.to_owned() };
-        match target {
+        match self.ends.kind {
             UrlKind::Stdout => self.progress.println(&text),
             UrlKind::Mysql | UrlKind::Kafka => self.progress.suspend(|| terminal::print_line(&text)),
         }
     }
-}
-
-fn is_current(status: &StatusView) -> bool {
-    status.state == JobPhase::Done || status.health.caught_up
-}
-
-/// Adds the equivalent command-line flag to a fix that refers to a key of the job file.
-fn with_flags(mut error: CommandError) -> CommandError {
-    if error.faults.0.iter().any(|fault| fault.code == ErrorCode::TargetTable) {
-        let fix = "to send only the rows that differ, add --existing-table sync; to replace the tables on the target, add \
-            --existing-table drop; to keep their definitions and replace only the rows, add --existing-table truncate";
-        error.faults.push(Fault::new(
-            ErrorCode::CopyFailed,
-            "the target already has some of the tables",
-            "",
-            "",
-            fix,
-        ));
-    }
-    error
-}
-
-fn not_equal(spec: &JobSpec) -> CommandError {
-    let cause = if spec.source.endpoint.ignores_binlog {
-        "stop the writes on the source"
-    } else {
-        "correct the differences above and run the command again, or make sure that nothing else writes to the target"
-    };
-    let fix = format!("{cause} and run it with --restart --existing-table sync");
-    CommandError::failed(Fault::new(
-        ErrorCode::CopyFailed,
-        "comparison",
-        "the comparison could not confirm that source and target are identical, so no views or stored programs were created",
-        "",
-        fix,
-    ))
 }

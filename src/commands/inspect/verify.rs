@@ -79,6 +79,7 @@ impl Verify {
     fn request(&self) -> VerifyRequest {
         VerifyRequest {
             cutover: None,
+            copy_run: None,
             definitions_only: false,
             tables: self.tables.clone(),
             one_of: self.sample,
@@ -292,7 +293,7 @@ impl ResponseText for VerifyView {
     }
 }
 
-fn verdict(result: &TableResult, order: &VerifyRequest) -> String {
+pub(crate) fn verdict(result: &TableResult, order: &VerifyRequest) -> String {
     if let Some(reason) = &result.left_out {
         return format!("not compared: {reason}");
     }

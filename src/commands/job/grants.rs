@@ -42,7 +42,7 @@ pub struct PrintGrants {
     #[serde(default)]
     pub switch: bool,
     /// Create the accounts with random passwords, and store those as secrets of this machine's peer
-    #[arg(long, value_name = "SIDE", num_args = 0..=1, require_equals = true, default_missing_value = "both", value_parser = ["both", "source", "target"], conflicts_with = "switch")]
+    #[arg(long, value_name = "SIDE", num_args = 0..=1, require_equals = true, default_missing_value = "both", value_parser = ["both", "source", "target"])]
     #[serde(skip)]
     pub apply: Option<String>,
     /// The administrator who runs the statements [default: from ~/.my.cnf, or root]
@@ -53,6 +53,10 @@ pub struct PrintGrants {
     #[arg(long, requires = "apply")]
     #[serde(skip)]
     pub row_events: bool,
+    /// Also grant what `peer switch --objects` needs
+    #[arg(long, requires_all = ["apply", "switch"])]
+    #[serde(skip)]
+    pub objects: bool,
     /// Send the administrator's stored password to this server, although it is not a known one; may be repeated
     #[arg(long, value_name = "HOST:PORT", requires = "apply")]
     #[serde(skip)]
@@ -178,6 +182,7 @@ impl ResponseText for GrantsView {
                 GrantRequirement::Always,
                 GrantRequirement::Unconfined,
                 GrantRequirement::RowEvents,
+                GrantRequirement::Objects,
                 GrantRequirement::Sometimes,
                 GrantRequirement::CheckOnly,
             ] {

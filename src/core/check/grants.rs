@@ -44,6 +44,8 @@ pub enum GrantRequirement {
     Unconfined,
     /// Lets the job send row events, which MariaDB applies without checking any table privilege.
     RowEvents,
+    /// Needed only by `peer switch --objects`.
+    Objects,
     /// Needed only if the statement's stated reason applies.
     Sometimes,
     /// Needed only by `peer check`, which otherwise reports what it could not inspect.
@@ -96,7 +98,7 @@ impl JobGrants {
             account.statements.drain(..2);
             account
                 .statements
-                .retain(|statement| statement.need != GrantRequirement::CheckOnly);
+                .retain(|statement| !matches!(statement.need, GrantRequirement::Sometimes | GrantRequirement::CheckOnly));
             for statement in &mut account.statements {
                 statement.reason.insert_str(0, "failback: ");
             }
@@ -280,18 +282,21 @@ impl AccountGrants {
         }
     }
 
-    /// Returns the `GRANT` statements that `peer grants --apply` runs.
+    /// Returns the `GRANT` statements that `peer grants --apply` runs, including the `optional` kinds.
     ///
     /// # Errors
     /// The job needs a grant that would include a system schema.
-    pub(crate) fn to_apply(&self, with_row_events: bool) -> Result<Vec<String>, Fault> {
+    pub(crate) fn to_apply(&self, optional: &[GrantRequirement]) -> Result<Vec<String>, Fault> {
         let mut applied = Vec::new();
-        // The first two statements would create the account and replace its password.
-        for GrantStatement { sql, need, .. } in self.statements.iter().skip(2) {
+        // The other statements would create the account and replace its password.
+        for GrantStatement { sql, need, .. } in self.statements.iter().filter(|statement| statement.sql.starts_with("GRANT ")) {
             match need {
                 GrantRequirement::Always => applied.push(sql.clone()),
-                GrantRequirement::RowEvents if with_row_events => applied.push(sql.clone()),
-                GrantRequirement::RowEvents | GrantRequirement::Sometimes | GrantRequirement::CheckOnly => {}
+                _ if optional.contains(need) => applied.push(sql.clone()),
+                GrantRequirement::RowEvents
+                | GrantRequirement::Objects
+                | GrantRequirement::Sometimes
+                | GrantRequirement::CheckOnly => {}
                 GrantRequirement::Unconfined => {
                     return Err(Fault::new(
                         ErrorCode::GrantOnSystemSchema,
@@ -307,41 +312,19 @@ impl AccountGrants {
     }
 
     fn grant_for_objects(&mut self, schemas: &[GrantScope], trial_schema: &GrantScope) {
-        use GrantRequirement::Sometimes;
-        let reason = "only for --objects: creates views, routines, triggers and events";
+        use GrantRequirement::Objects;
+        let reason = "only for --objects: creates views, routines, triggers, events and accounts, and grants those accounts their \
+            privileges on these schemas";
         for scope in schemas {
-            self.grant(
-                Sometimes,
-                "CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EXECUTE, LOCK TABLES",
-                scope,
-                reason,
-            );
+            let privileges = "CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES, \
+                GRANT OPTION";
+            self.grant(Objects, privileges, scope, reason);
         }
-        self.grant(Sometimes, "CREATE, DROP, TRIGGER", trial_schema, reason);
-        self.grant(
-            Sometimes,
-            "SET_USER_ID",
-            EVERYTHING,
-            "only for --objects, on MySQL 8.0 and 8.1: preserves the objects' definers",
-        );
-        self.grant(
-            Sometimes,
-            "SET_ANY_DEFINER, ALLOW_NONEXISTENT_DEFINER",
-            EVERYTHING,
-            "only for --objects, on MySQL 8.2 and later: preserves the objects' definers",
-        );
-        self.grant(
-            Sometimes,
-            "SYSTEM_USER",
-            EVERYTHING,
-            "only for --objects, on MySQL 8.0 and later, if a definer is an administrator such as root",
-        );
-        let reason = "only for --objects: creates the accounts that are missing on the other server, and grants those accounts \
-             privileges on these schemas";
-        self.grant(Sometimes, "CREATE USER", EVERYTHING, reason);
-        for scope in schemas {
-            self.grant(Sometimes, "CREATE TEMPORARY TABLES, GRANT OPTION", scope, reason);
-        }
+        self.grant(Objects, "CREATE, DROP, TRIGGER", trial_schema, reason);
+        let privileges = "CREATE USER /*!80016 , SYSTEM_USER */ /*!80200 , SET_ANY_DEFINER, ALLOW_NONEXISTENT_DEFINER */";
+        self.grant(Objects, privileges, EVERYTHING, reason);
+        let reason = "only for --objects, on MySQL 8.0 and 8.1: preserves the objects' definers";
+        self.grant(GrantRequirement::Sometimes, "SET_USER_ID", EVERYTHING, reason);
     }
 
     pub fn with_password(&self, password: &str) -> Vec<GrantStatement> {
@@ -533,7 +516,7 @@ mod tests {
         let mut job = spec("orders");
         job.tables = vec![TableName::new("shop", "orders")];
         let JobGrants { source, target } = JobGrants::new(&job);
-        let applied = [source.to_apply(false).unwrap(), target.to_apply(false).unwrap()].concat();
+        let applied = [source.to_apply(&[]).unwrap(), target.to_apply(&[]).unwrap()].concat();
         let global: Vec<&str> = applied.iter().filter_map(|sql| Some(sql.split_once(" ON *.* ")?.0)).collect();
         let safe = [
             "GRANT REPLICATION SLAVE, REPLICATION CLIENT",

@@ -14,7 +14,7 @@ const ROWS_MAX: u64 = 50_000;
 const TARGET_DURATION: Duration = Duration::from_millis(200);
 /// Target size of a chunk in bytes. The link's credit window must hold several chunks, or reading, sending and applying cannot
 /// overlap.
-const TARGET_BYTES: u64 = 1 << 20;
+pub(crate) const TARGET_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkSize {

@@ -16,6 +16,7 @@ use crate::core::row::layout::RowError;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
+use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Compares a key with a chunk boundary, in the order of the source's index.
@@ -146,7 +147,10 @@ impl CopyState {
                 Some(table) if table.old_rows() == ExistingRowsAction::Compared => {
                     match table.route(change.clone(), order) {
                         // A row that may be stale has moved to a key that is already compared.
-                        Err(RouteError::Moved { .. }) if table.restart() => self.restarted.push(change.table()),
+                        Err(RouteError::Moved { .. }) => {
+                            table.restart();
+                            self.restarted.push(change.table());
+                        }
                         routed => drop(routed?),
                     }
                     kept.push(change);
@@ -172,7 +176,7 @@ impl CopyState {
         let is_incomplete = |id: &SchemaId| self.tables.get(id).is_some_and(|table| !table.is_done());
         let mut stale = BTreeMap::new();
         for gap in self.family.children(parent).chain([parent]).filter(is_incomplete) {
-            let is_closed = self.tables[&gap].has_all_parents() && self.family.has_no_mutual_cycle(gap);
+            let is_closed = self.tables[&gap].has_all_parents() && self.family.cycle(gap).next().is_none();
             let has_rows = |id: &SchemaId| self.tables.get(id).is_none_or(CopyTable::has_begun);
             stale.extend(
                 self.family
@@ -187,12 +191,18 @@ impl CopyState {
             }
         }
         for (id, gap) in stale {
-            if !self.tables.get_mut(&id).is_some_and(CopyTable::restart) {
+            let Some(table) = self.tables.get_mut(&id) else {
                 return Err(RouteError::Cascade {
                     table: self.tables[&gap].schema().name.clone(),
                 });
-            }
+            };
+            table.restart();
             self.restarted.push(id);
+            if table.keeps_restarting() {
+                for other in self.family.cycle(id) {
+                    self.tables.get_mut(&other).into_iter().for_each(CopyTable::rescan_with_cycle);
+                }
+            }
         }
         let routed = match self.tables.get_mut(&parent) {
             Some(table) => table.route(change.clone(), order)?,
@@ -200,7 +210,7 @@ impl CopyState {
         };
         for child in self.family.children(parent) {
             if let Some(table) = self.tables.get_mut(&child) {
-                table.mark_unusable(DiscardReason::Cascaded);
+                table.record_unknown_change();
             }
         }
         Ok(routed.map(|routed| {
@@ -212,8 +222,20 @@ impl CopyState {
         }))
     }
 
-    pub fn commit(&mut self, end: &BinlogPosition) {
-        self.tables.values_mut().for_each(|table| table.commit(end));
+    pub fn begin(&mut self, gtid: &TransactionId) {
+        self.tables.values_mut().for_each(|table| table.begin(gtid));
+    }
+
+    /// Whether a scan requires the stream to stay at its position.
+    pub fn holds_stream(&self) -> bool {
+        self.tables.values().any(CopyTable::holds_stream)
+    }
+
+    /// Returns the table, and the tables of the copy from which a change may cascade to it.
+    pub fn with_ancestors(&self, id: SchemaId) -> Vec<TableName> {
+        let is_related = |other: SchemaId| other == id || self.family.children(other).any(|child| child == id);
+        let related = self.tables().filter(|(other, _)| is_related(*other));
+        related.map(|(_, table)| table.schema().name.clone()).collect()
     }
 
     /// Registers the next chunk of a table, up to `high`, or to the end if that is `None`. Call only between transactions.
@@ -254,9 +276,19 @@ impl CopyState {
     /// # Errors
     /// A row does not match its table's layout.
     pub fn close(&mut self, at: &BinlogPosition) -> Result<Vec<Item>, RowError> {
+        // The pieces of a scan are emitted consecutively, because a sink may have to commit them together.
         let mut items = Vec::new();
+        if let Some(table) = self.tables.values_mut().find(|table| table.awaits_piece()) {
+            items = table.close(at)?;
+            if table.awaits_piece() {
+                return Ok(items);
+            }
+        }
         for table in self.tables.values_mut() {
             items.extend(table.close(at)?);
+            if table.awaits_piece() {
+                break;
+            }
         }
         Ok(items)
     }

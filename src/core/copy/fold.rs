@@ -20,7 +20,7 @@ pub enum RouteError {
     /// An update moved a row from a range that is not yet copied into a copied range, and its image lacks columns.
     #[error("{table}: a row's key was updated while the table was being copied, and the row image does not contain all columns")]
     Moved { table: TableName },
-    /// The source's engine cascaded from a parent row that is not yet copied to child rows that are.
+    /// The source's engine cascaded from a parent row that is not yet copied to a child table that the job does not copy.
     #[error(
         "{table}: a parent row was deleted or its key was updated while the table was being copied, and the cascaded changes to \
          its child rows are not logged"
@@ -66,7 +66,7 @@ impl KeyFold {
         self.is_invalid
     }
 
-    pub(crate) fn invalidate(&mut self) {
+    fn invalidate(&mut self) {
         self.is_invalid = true;
         self.changes.clear();
         self.bytes = 0;

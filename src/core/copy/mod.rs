@@ -4,5 +4,4 @@ pub(crate) mod chunk_size;
 pub mod copy_state;
 pub(crate) mod deferred_index;
 pub(crate) mod fold;
-pub(crate) mod row_bag;
 pub mod table_copy;

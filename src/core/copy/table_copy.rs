@@ -2,15 +2,14 @@
 //!
 //! Driven by `core::copy::copy_state`, which knows all tables of a job. Pure: rows, positions and times are passed in as values,
 //! and the caller passes a `BoundaryOrder` to order keys. At most one chunk is open, and the size of its rows and its fold is
-//! tracked in bytes. Only this module decides when a chunk is complete, why it must be discarded, and how large the next chunk
-//! is.
+//! tracked in bytes. Only this module decides when a chunk is complete, why it must be discarded, how large the next chunk is, and
+//! whether it is read by a scan (docs/algorithms/copy.md#scan).
 
 use std::time::Duration;
 
 use crate::core::copy::chunk_size::ChunkSize;
 use crate::core::copy::copy_state::BoundaryOrder;
 use crate::core::copy::fold::{KeyFold, RouteError};
-use crate::core::copy::row_bag::{RowBag, split_chunks};
 use crate::core::row::auto_increment::{counter_column, counter_value, with_next_value};
 use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
@@ -20,16 +19,15 @@ use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::stream::item::{Chunk, Item};
 use crate::core::stream::position::{BinlogPosition, Position, is_at_or_after};
 use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// Maximum bytes of one chunk with its fold. A chunk is sent as one frame of at most 16 MiB.
 const CHUNK_HELD_MAX: u64 = 12 << 20;
-/// Maximum bytes of a keyless table's rows (`KEYLESS_READ_MAX`) plus its queued changes.
-const KEYLESS_HELD_MAX: u64 = 96 << 20;
-
-/// Maximum number of times that foreign key cascades may restart a table's copy before the job stops with an error.
-const RESTARTS_MAX: u32 = 40;
+/// After this many restarts, a table is read by a single scan, which no change can restart.
+const RESTARTS_BEFORE_SCAN: u32 = 2;
+/// The range of a scan is this many times that of a chunk, because a scan takes longer to begin and needs no more memory.
+const CHUNKS_PER_SCAN: u64 = 8;
 
 /// The state of a key in the copy of its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,11 +46,8 @@ pub enum KeyState {
 pub struct ReadRows {
     /// The rows of the range, in key order.
     pub rows: Vec<Row>,
-    /// Every change that the rows reflect precedes this binlog position (docs/algorithms/copy.md; step 13 for a keyless table).
+    /// Every change that the rows reflect precedes this binlog position.
     pub high_mark: BinlogPosition,
-    /// Keyless tables only: writers were blocked while the view and the mark were taken, so the rows reflect every event up to
-    /// the mark.
-    pub is_locked: bool,
     /// How long the read took, which determines the size of the next chunk.
     pub took: Duration,
     /// The table's next `AUTO_INCREMENT` value, read after the high mark was taken. `None` if the table has no counter, or if
@@ -60,17 +55,32 @@ pub struct ReadRows {
     pub next_number: Option<u64>,
 }
 
+/// What the rows of a scan reflect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScanView {
+    /// The rows include at least these transactions.
+    pub visible: TransactionSet,
+    /// The rows include no transaction after this position.
+    pub high_mark: BinlogPosition,
+}
+
+/// Consecutive rows of a scan, in key order. Only the last piece can be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScanPiece {
+    pub rows: Vec<Row>,
+    pub is_last: bool,
+    /// See `ReadRows::next_number`.
+    pub next_number: Option<u64>,
+}
+
 /// Why an open chunk cannot become part of the copy and is read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiscardReason {
     TooLarge,
-    /// Keyless tables only. Either the table changed between the read view and the high mark, or a later change could not be
-    /// applied to the rows that were read. That happens with a partial JSON update, or if the changed row cannot be found.
+    /// A concurrent change has an unknown effect on the rows, as an unlogged cascade or a partial JSON update does.
     Stale,
-    /// The stream changed a row of the chunk, but the change's partial images are not enough to compute the new row.
-    Invalid,
-    /// An unlogged foreign key cascade on the source may have changed any row of the chunk.
-    Cascaded,
+    /// The read ended early, for example because another session needed the table.
+    Interrupted,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,25 +90,30 @@ enum CopiedRange {
     All,
 }
 
-/// The queued changes of a keyless table, grouped by transaction. Each group has the binlog position at which its transaction
-/// ends.
-#[derive(Debug, Default)]
-struct ChangeQueue {
-    committed: Vec<(BinlogPosition, Vec<Change>)>,
-    pending: Vec<Change>,
+#[derive(Debug)]
+enum ScanPhase {
+    /// The stream waits until the view is known.
+    Opening,
+    /// The stream advances to the view's high mark.
+    Opened {
+        view: ScanView,
+        /// Whether the rows are known to include the stream's current transaction.
+        includes_transaction: bool,
+    },
+    /// The stream waits until the last piece is emitted.
+    Sending { piece: Option<ScanPiece>, has_emitted: bool },
 }
 
-/// What the stream changed inside the open chunk.
+/// How the rows of the open chunk are brought to the stream's position.
 #[derive(Debug)]
 enum Fold {
     ByKey(KeyFold),
-    /// For a keyless table: every change, in source order.
-    InOrder(ChangeQueue),
+    /// The stream stops at a position at which the rows need no change.
+    Scan(ScanPhase),
 }
 
 #[derive(Debug)]
 struct OpenChunk {
-    low: Option<Key>,
     high: Option<Key>,
     fold: Fold,
     read: Option<ReadRows>,
@@ -121,6 +136,8 @@ pub struct CopyTable {
     size: ChunkSize,
     /// The number of consecutive chunks that were discarded because of concurrent changes to their rows.
     retries: u32,
+    /// Whether any earlier chunk of this table was stale.
+    was_stale: bool,
     /// Whether any earlier chunk of this table was discarded for being too large.
     was_too_large: bool,
     /// The columns of each self-referencing foreign key. `None` if a copied row may refer to a row with a greater key.
@@ -155,6 +172,7 @@ impl CopyTable {
             open: None,
             size: ChunkSize::default(),
             retries: 0,
+            was_stale: false,
             was_too_large: false,
         }
     }
@@ -219,13 +237,59 @@ impl CopyTable {
         self.backward_references.is_some()
     }
 
-    /// Resets the copy progress, so that the table is copied again. Returns false if the restart limit is exceeded.
-    pub fn restart(&mut self) -> bool {
+    /// Resets the copy progress, so that the table is copied again.
+    pub fn restart(&mut self) {
         self.restarts += 1;
         self.held_chunks = 0;
         (self.copied, self.backward_references) = (CopiedRange::Nothing, self_references(&self.schema));
-        self.mark_unusable(DiscardReason::Cascaded);
-        self.restarts <= RESTARTS_MAX
+        self.mark_unusable(DiscardReason::Interrupted);
+    }
+
+    /// Whether cascades have restarted the copy so often that the table is now read by a single scan.
+    pub fn keeps_restarting(&self) -> bool {
+        self.restarts >= RESTARTS_BEFORE_SCAN
+    }
+
+    /// Has the rest of the table read by a new scan, at about the same time as another table of its foreign key cycle.
+    pub fn rescan_with_cycle(&mut self) {
+        self.restarts = self.restarts.max(RESTARTS_BEFORE_SCAN);
+        self.mark_unusable(DiscardReason::Interrupted);
+    }
+
+    /// Whether the next chunk has no upper key, however many rows remain.
+    pub fn is_read_whole(&self) -> bool {
+        self.schema.key.is_none() || self.keeps_restarting()
+    }
+
+    /// Whether the next chunk is read by a scan.
+    pub fn needs_scan(&self) -> bool {
+        self.is_read_whole() || self.was_stale
+    }
+
+    fn scan_phase(&self) -> Option<&ScanPhase> {
+        match &self.open.as_ref()?.fold {
+            Fold::Scan(phase) => Some(phase),
+            Fold::ByKey(_) => None,
+        }
+    }
+
+    pub fn awaits_view(&self) -> bool {
+        matches!(self.scan_phase(), Some(ScanPhase::Opening))
+    }
+
+    pub fn awaits_piece(&self) -> bool {
+        matches!(self.scan_phase(), Some(ScanPhase::Sending { .. }))
+    }
+
+    /// Whether the stream must not advance for now. That includes the comparison of a table that was read whole, because a cascade
+    /// would make it begin again.
+    pub fn holds_stream(&self) -> bool {
+        self.awaits_view() || self.awaits_piece() || self.is_read_whole() && self.held_chunks > 0
+    }
+
+    /// Whether some rows of the open chunk were emitted, and no cursor says which.
+    pub fn is_partly_emitted(&self) -> bool {
+        self.schema.key.is_none() && matches!(self.scan_phase(), Some(ScanPhase::Sending { has_emitted: true, .. }))
     }
 
     /// Clears `backward_references` if this row has a foreign key to a row with a greater key in the same table, because that
@@ -257,6 +321,7 @@ impl CopyTable {
     /// Once a chunk has been too large, the adaptive size also caps `wanted`.
     pub fn chunk_rows(&self, wanted: u64) -> u64 {
         match wanted {
+            0 if self.needs_scan() => self.size.rows() * CHUNKS_PER_SCAN,
             0 => self.size.rows(),
             rows if self.was_too_large => rows.min(self.size.rows()),
             rows => rows,
@@ -275,26 +340,50 @@ impl CopyTable {
         }
     }
 
+    /// Records a change in the current transaction that may affect any row of the table.
+    pub fn record_unknown_change(&mut self) {
+        if self.open.as_ref().is_some_and(|open| open.unusable.is_none()) && !self.includes_transaction() {
+            self.mark_unusable(DiscardReason::Stale);
+        }
+    }
+
+    fn includes_transaction(&self) -> bool {
+        matches!(
+            self.scan_phase(),
+            Some(ScanPhase::Opened {
+                includes_transaction: true,
+                ..
+            })
+        )
+    }
+
     /// Why the open chunk must be discarded. `None` if it may still become part of the copy.
     pub fn discard_reason(&self) -> Option<DiscardReason> {
         let open = self.open.as_ref()?;
-        let (folded, is_invalid, bytes_max) = match &open.fold {
-            Fold::ByKey(fold) => (fold.bytes(), fold.is_invalid(), CHUNK_HELD_MAX),
-            Fold::InOrder(_) => (0, false, KEYLESS_HELD_MAX),
-        };
-        if open.bytes + folded > bytes_max && !self.holds_one_row() {
-            return Some(DiscardReason::TooLarge);
+        match &open.fold {
+            Fold::ByKey(fold) if open.bytes + fold.bytes() > CHUNK_HELD_MAX && !self.holds_one_row() => {
+                Some(DiscardReason::TooLarge)
+            }
+            Fold::ByKey(fold) if fold.is_invalid() => Some(DiscardReason::Stale),
+            Fold::ByKey(_) | Fold::Scan(_) => open.unusable,
         }
-        is_invalid.then_some(DiscardReason::Invalid).or(open.unusable)
     }
 
-    /// Discards the open chunk if it is unusable, and returns the reason. The next chunk is half as large.
+    /// Discards the open chunk if it is unusable, and returns the reason.
     pub fn discard_unusable(&mut self) -> Option<DiscardReason> {
         let reason = self.discard_reason()?;
         self.discard();
-        self.size = self.size.halved();
-        self.was_too_large |= reason == DiscardReason::TooLarge;
-        self.retries += u32::from(reason != DiscardReason::TooLarge);
+        match reason {
+            DiscardReason::TooLarge => {
+                self.size = self.size.halved();
+                self.was_too_large = true;
+            }
+            DiscardReason::Stale => {
+                self.retries += 1;
+                self.was_stale = true;
+            }
+            DiscardReason::Interrupted => {}
+        }
         Some(reason)
     }
 
@@ -363,13 +452,12 @@ impl CopyTable {
             self.open.is_none() && !self.is_done(),
             "one chunk at a time, of a table that is not done"
         );
-        let fold = if self.schema.key.is_some() {
-            Fold::ByKey(KeyFold::default())
+        let fold = if self.needs_scan() {
+            Fold::Scan(ScanPhase::Opening)
         } else {
-            Fold::InOrder(ChangeQueue::default())
+            Fold::ByKey(KeyFold::default())
         };
         self.open = Some(OpenChunk {
-            low: self.cursor().cloned(),
             high,
             fold,
             read: None,
@@ -393,15 +481,31 @@ impl CopyTable {
         }
     }
 
-    /// Marks the end of a transaction, for the queue of a keyless table.
-    pub fn commit(&mut self, end: &BinlogPosition) {
-        if let Some(OpenChunk {
-            fold: Fold::InOrder(queue),
-            ..
-        }) = &mut self.open
-            && !queue.pending.is_empty()
+    /// Stores the view of the open scan. The stream must not have advanced since the chunk was opened.
+    pub fn put_view(&mut self, view: ScanView) {
+        if let Some(open) = &mut self.open {
+            open.fold = Fold::Scan(ScanPhase::Opened {
+                view,
+                includes_transaction: false,
+            });
+        }
+    }
+
+    /// Stores the next piece of the scan, which `close` emits. Call it only while `awaits_piece`.
+    pub fn put_piece(&mut self, next: ScanPiece) {
+        if let Some(Fold::Scan(ScanPhase::Sending { piece, .. })) = self.open.as_mut().map(|open| &mut open.fold) {
+            *piece = Some(next);
+        }
+    }
+
+    /// Records that the stream begins this transaction.
+    pub fn begin(&mut self, gtid: &TransactionId) {
+        if let Some(Fold::Scan(ScanPhase::Opened {
+            view,
+            includes_transaction,
+        })) = self.open.as_mut().map(|open| &mut open.fold)
         {
-            queue.committed.push((end.clone(), std::mem::take(&mut queue.pending)));
+            *includes_transaction = view.visible.contains(gtid);
         }
     }
 
@@ -422,7 +526,7 @@ impl CopyTable {
 
     fn route_by_key(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         if self.schema.key.is_none() {
-            self.queue(change);
+            self.record_unknown_change();
             return Ok(None);
         }
         match &change {
@@ -492,12 +596,15 @@ impl CopyTable {
         };
         let new = self.require_key(&image.overlay(&before.row, &self.layout)?)?;
         if new == old {
-            if old_place == KeyState::Open
-                && let Some(OpenChunk {
-                    fold: Fold::ByKey(fold), ..
-                }) = &mut self.open
+            match self
+                .open
+                .as_mut()
+                .filter(|_| old_place == KeyState::Open)
+                .map(|open| &mut open.fold)
             {
-                fold.patch(old, image, &self.layout)?;
+                Some(Fold::ByKey(fold)) => fold.patch(old, image, &self.layout)?,
+                Some(Fold::Scan(_)) => self.record_unknown_change(),
+                None => {}
             }
             return Ok((old_place == KeyState::Copied).then_some(Change::Partial { table, before, after }));
         }
@@ -510,14 +617,7 @@ impl CopyTable {
                     table: self.schema.name.clone(),
                 });
             }
-            KeyState::Open => {
-                if let Some(OpenChunk {
-                    fold: Fold::ByKey(fold), ..
-                }) = &mut self.open
-                {
-                    fold.invalidate();
-                }
-            }
+            KeyState::Open => self.record_unknown_change(),
             KeyState::Unread => {}
         }
         Ok(is_kept.then_some(Change::Partial {
@@ -543,98 +643,89 @@ impl CopyTable {
     /// Records the key's new row (`None` for a delete) in the fold if the key is in the open chunk. Returns true if the key is
     /// already copied, in which case the change must be emitted.
     fn fold_if_open(&mut self, place: KeyState, key: Key, image: Option<&Row>) -> bool {
-        if place == KeyState::Open
-            && let Some(OpenChunk {
-                fold: Fold::ByKey(fold), ..
-            }) = &mut self.open
+        match self
+            .open
+            .as_mut()
+            .filter(|_| place == KeyState::Open)
+            .map(|open| &mut open.fold)
         {
-            fold.set(key, image);
+            Some(Fold::ByKey(fold)) => fold.set(key, image),
+            Some(Fold::Scan(_)) => self.record_unknown_change(),
+            None => {}
         }
         place == KeyState::Copied
-    }
-
-    fn queue(&mut self, change: Change) {
-        if let Some(OpenChunk {
-            fold: Fold::InOrder(queue),
-            bytes,
-            ..
-        }) = &mut self.open
-        {
-            *bytes += change.memory_bytes();
-            queue.pending.push(change);
-        }
     }
 
     fn require_key(&self, row: &Row) -> Result<Key, RowError> {
         Ok(self.key(row)?.expect("the table has a key: asked before"))
     }
 
-    /// Closes the chunk once its rows have been read and the stream is at or after the high mark. Call only between
-    /// transactions. Returns the chunk as items that must be emitted consecutively; a large keyless table yields several.
-    /// Returns no items if the chunk stays open.
+    /// Returns the rows of the open chunk that are due now that the stream is at `at`: all of them, or the next piece of a scan. Call
+    /// only between transactions.
     ///
     /// # Errors
     /// A row does not match the table's layout.
     pub fn close(&mut self, at: &BinlogPosition) -> Result<Vec<Item>, RowError> {
-        let is_ready = self
-            .open
-            .as_ref()
-            .and_then(|open| open.read.as_ref())
-            .is_some_and(|read| is_at_or_after(at, &read.high_mark));
-        if !is_ready || self.discard_reason().is_some() {
+        if self.open.is_none() || self.discard_reason().is_some() {
             return Ok(Vec::new());
         }
-        let open = self.open.take().expect("ready means open");
-        let read = open.read.expect("ready means read");
-        let next_number = read.next_number;
-        let chunks = match open.fold {
-            Fold::ByKey(fold) => vec![Chunk {
-                table: self.id,
-                is_last: open.high.is_none(),
-                low: open.low,
-                high: open.high.clone(),
-                rows: fold.replay(read.rows, &self.layout, |row| self.require_key(row))?,
-            }],
-            Fold::InOrder(queue) => {
-                let Some(pieces) = self.replay_queue(queue, read) else {
-                    // The rows were stale and have been dropped. Reopen the chunk and mark it unusable, so that it is discarded
-                    // and read again in the usual way.
-                    self.open(None);
-                    self.mark_unusable(DiscardReason::Stale);
+        let open = self.open.as_mut().expect("a chunk is open");
+        let piece = match &mut open.fold {
+            Fold::ByKey(fold) => {
+                let Some(read) = open.read.take_if(|read| is_at_or_after(at, &read.high_mark)) else {
                     return Ok(Vec::new());
                 };
-                pieces
+                let fold = std::mem::take(fold);
+                ScanPiece {
+                    rows: fold.replay(read.rows, &self.layout, |row| self.require_key(row))?,
+                    is_last: true,
+                    next_number: read.next_number,
+                }
+            }
+            Fold::Scan(ScanPhase::Sending { piece, has_emitted }) => {
+                let Some(piece) = piece.take() else { return Ok(Vec::new()) };
+                *has_emitted = true;
+                let bytes = piece.rows.iter().map(Row::memory_bytes).sum();
+                self.size = self.size.after(piece.rows.len() as u64, bytes, Duration::ZERO);
+                piece
+            }
+            Fold::Scan(phase) => {
+                if matches!(phase, ScanPhase::Opened { view, .. } if is_at_or_after(at, &view.high_mark)) {
+                    *phase = ScanPhase::Sending {
+                        piece: None,
+                        has_emitted: false,
+                    };
+                }
+                return Ok(Vec::new());
             }
         };
-        for row in chunks.iter().flat_map(|chunk| &chunk.rows) {
-            self.record_references(row)?;
-        }
-        self.copied = open.high.map_or(CopiedRange::All, CopiedRange::UpTo);
-        self.retries = 0;
-        self.held_chunks += usize::from(self.old_rows == ExistingRowsAction::Compared);
-        let last = chunks.last().filter(|chunk| chunk.is_last);
-        let moved = last.and_then(|last| self.updated_counter(last, next_number?));
-        let definition = moved.map(|table| Item::Table { id: self.id, table });
-        Ok(definition.into_iter().chain(chunks.into_iter().map(Item::Chunk)).collect())
+        self.emit(piece)
     }
 
-    /// Applies the changes that were committed after the high mark to the rows of a keyless table. Returns `None` if the table
-    /// must be read again (see `DiscardReason::Stale`).
-    fn replay_queue(&self, queue: ChangeQueue, read: ReadRows) -> Option<Vec<Chunk>> {
-        debug_assert!(queue.pending.is_empty(), "chunks close between transactions");
-        let is_shown = |end: &BinlogPosition| is_at_or_after(&read.high_mark, end);
-        if !read.is_locked && queue.committed.iter().any(|(end, _)| is_shown(end)) {
-            return None;
+    /// Counts the rows as copied, and returns their items.
+    fn emit(&mut self, piece: ScanPiece) -> Result<Vec<Item>, RowError> {
+        let high = match piece.rows.last().filter(|_| !piece.is_last) {
+            Some(row) => self.key(row)?,
+            None => self.open.take().and_then(|open| open.high),
+        };
+        let chunk = Chunk {
+            table: self.id,
+            low: self.cursor().cloned(),
+            is_last: piece.is_last && high.is_none(),
+            high,
+            rows: piece.rows,
+        };
+        for row in &chunk.rows {
+            self.record_references(row)?;
         }
-        let mut after = queue
-            .committed
-            .into_iter()
-            .filter(|(end, _)| !is_shown(end))
-            .flat_map(|(_, changes)| changes);
-        let mut bag = RowBag::new(&self.schema, read.rows);
-        after
-            .all(|change| bag.apply(change))
-            .then(|| split_chunks(self.id, bag.into_rows()))
+        if chunk.is_last || chunk.high.is_some() {
+            self.copied = chunk.high.clone().map_or(CopiedRange::All, CopiedRange::UpTo);
+            self.held_chunks += usize::from(self.old_rows == ExistingRowsAction::Compared);
+        }
+        self.retries = 0;
+        let moved = piece.next_number.and_then(|next| self.updated_counter(&chunk, next));
+        let definition = moved.map(|table| Item::Table { id: self.id, table });
+        Ok(definition.into_iter().chain([Item::Chunk(chunk)]).collect())
     }
 
     /// Returns the table's definition with an updated `AUTO_INCREMENT` counter, if the target needs it. This is the case when

@@ -161,6 +161,9 @@ pub struct ServerReply {
 /// An inventory of a server's objects and accounts, and of the privileges of the job's account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
+    /// All schemas of applications that the job's account can see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schemas: Vec<String>,
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
     /// The stored programs in the schemas, by definer.

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+use bytes::Bytes;
 use itertools::Itertools;
 
-use crate::core::copy::row_bag::split_chunks;
+use crate::core::copy::chunk_size::TARGET_BYTES;
+use crate::core::resync::keyless_pass::KeylessPass;
 use crate::core::resync::row_hasher::{RowHasher, bucket_of};
 use crate::core::row::cascade::CascadeGraph;
 use crate::core::row::change::{Change, Key, Row};
@@ -172,26 +174,30 @@ impl HeldChunk {
         }
     }
 
-    fn into_steps(self, has_key: bool) -> impl Iterator<Item = ResyncAction> {
+    /// `is_final` is false if the same range is compared again.
+    fn into_steps(self, has_key: bool, is_final: bool) -> impl Iterator<Item = ResyncAction> {
         let wanted = self
             .rows
             .into_values()
             .flatten()
             .filter(|held| held.state == OnTarget::Wanted)
             .sorted_by_key(|held| held.position);
-        let wanted = wanted.map(|held| held.row.detached());
-        let pieces: Vec<Vec<Row>> = if has_key {
-            vec![wanted.collect()]
-        } else {
-            let pieces = split_chunks(self.chunk.table, wanted);
-            pieces.into_iter().map(|piece| piece.rows).collect()
-        };
+        let mut pieces = vec![Vec::new()];
+        let mut bytes = 0;
+        for held in wanted {
+            if !has_key && bytes >= 4 * TARGET_BYTES {
+                pieces.push(Vec::new());
+                bytes = 0;
+            }
+            bytes += held.row.memory_bytes();
+            pieces.last_mut().expect("never empty").push(held.row.detached());
+        }
         let last = pieces.len() - 1;
         pieces.into_iter().enumerate().map(move |(at, rows)| {
             let content = StepContent::Rows {
                 rows,
-                compared: if at == last { self.compared } else { 0 },
-                is_last: at == last && self.chunk.high.is_none(),
+                compared: if at == last && is_final { self.compared } else { 0 },
+                is_last: at == last && is_final && self.chunk.high.is_none(),
             };
             ResyncAction::Send(self.chunk.clone(), content)
         })
@@ -203,8 +209,8 @@ struct HeldTable {
     hasher: RowHasher,
     /// In key order.
     chunks: VecDeque<HeldChunk>,
-    /// The rows of a keyless table whose last piece has not arrived yet.
-    pieces: Vec<Row>,
+    /// Unused if the table has a key.
+    pass: KeylessPass,
     /// The rewinds since a chunk was last completed.
     rewinds: u32,
     is_unfinished: bool,
@@ -297,13 +303,28 @@ impl HeldTable {
                 actions.push(ResyncAction::Rewind(id, chunk.chunk.low));
             } else {
                 self.rewinds = 0;
-                self.is_unfinished = chunk.chunk.high.is_some();
-                actions.extend(chunk.into_steps(self.hasher.has_key()));
-                actions.push(ResyncAction::Complete(id));
+                let is_final = self.pass.finish();
+                self.is_unfinished = chunk.chunk.high.is_some() || !is_final;
+                actions.extend(chunk.into_steps(self.hasher.has_key(), is_final));
+                actions.push(if is_final {
+                    ResyncAction::Complete(id)
+                } else {
+                    ResyncAction::Rewind(id, None)
+                });
             }
         }
         actions
     }
+}
+
+fn bucket_sums(rows: &[(RowHash, Row)]) -> Vec<u64> {
+    let buckets = rows.len().div_ceil(BUCKET_ROWS).max(1);
+    let mut sums = vec![0_u64; buckets];
+    for (hash, _) in rows {
+        let sum = &mut sums[bucket_of(hash.identity, buckets as u32)];
+        *sum = sum.wrapping_add(hash.digest);
+    }
+    sums
 }
 
 /// The held chunks of all tables of one stream.
@@ -330,7 +351,7 @@ impl HeldChunks {
                 is_unfinished: !rows.get(&table.name)?.is_done,
                 hasher: RowHasher::new(&table.on_target(), salt),
                 chunks: VecDeque::new(),
-                pieces: Vec::new(),
+                pass: KeylessPass::default(),
                 rewinds: 0,
             };
             Some((id, table))
@@ -368,13 +389,18 @@ impl HeldChunks {
         let Some(table) = self.tables.get_mut(&chunk.table) else {
             return Ok(Vec::new());
         };
-        table.pieces.extend(chunk.rows);
-        if !table.hasher.has_key() && !chunk.is_last {
-            return Ok(Vec::new());
+        let hashed = chunk.rows.into_iter().map(|row| Ok((table.hasher.hash(&row)?, row)));
+        let mut rows: Vec<(RowHash, Row)> = hashed.collect::<Result<_, RowError>>()?;
+        let mut of_all_rows = None;
+        if !table.hasher.has_key() {
+            table.pass.add(rows);
+            if !chunk.is_last {
+                return Ok(Vec::new());
+            }
+            (rows, of_all_rows) = table.pass.take();
         }
-        let rows = std::mem::take(&mut table.pieces);
+        let (compared, sums) = of_all_rows.unwrap_or_else(|| (rows.len() as u64, bucket_sums(&rows)));
         self.next_id = self.next_id.wrapping_add(1);
-        let mut sums = vec![0_u64; rows.len().div_ceil(BUCKET_ROWS).max(1)];
         let mut held = HeldChunk {
             chunk: ComparedChunk {
                 table: chunk.table,
@@ -385,17 +411,14 @@ impl HeldChunks {
                 buckets: sums.len() as u32,
             },
             phase: Phase::Summarized,
-            compared: rows.len() as u64,
+            compared,
             rows: HashMap::with_capacity(rows.len()),
             inserted: HashSet::new(),
             bytes: 0,
             bytes_max: 0,
             is_outdated: false,
         };
-        for (position, row) in (0..).zip(rows) {
-            let hash = table.hasher.hash(&row)?;
-            let sum = &mut sums[bucket_of(hash.identity, held.chunk.buckets)];
-            *sum = sum.wrapping_add(hash.digest);
+        for (position, (hash, row)) in (0..).zip(rows) {
             let state = OnTarget::Unknown;
             held.put(hash.identity, HeldRow { row, state, position });
         }
@@ -444,6 +467,7 @@ impl HeldChunks {
         if let Some(table) = self.tables.get_mut(&id) {
             table.is_unfinished = true;
             table.chunks.clear();
+            table.pass = KeylessPass::default();
         }
     }
 
@@ -456,19 +480,22 @@ impl HeldChunks {
             let Some(held) = table.chunks.iter_mut().find(|held| held.chunk.id == answer.chunk) else {
                 continue;
             };
+            let marked = match held.phase {
+                Phase::Summarized => table.pass.narrow(&answer.marked),
+                _ => Bytes::clone(&answer.marked),
+            };
             match std::mem::replace(&mut held.phase, Phase::Compared) {
                 // Equal rows stay equal, even through changes whose result is unknown here.
-                Phase::Summarized if answer.marked.iter().all(|bits| *bits == 0) => {
+                Phase::Summarized if marked.iter().all(|bits| *bits == 0) => {
                     held.is_outdated = false;
                     held.drop_rows();
                 }
                 Phase::Summarized if !held.is_outdated => {
-                    let rows = held.listing(&answer.marked, &table.hasher)?;
-                    let differing = answer.marked.clone();
-                    let listing = StepContent::Listing { differing, rows };
+                    let rows = held.listing(&marked, &table.hasher)?;
+                    let listing = StepContent::Listing { differing: marked, rows };
                     return Ok(vec![ResyncAction::Send(held.chunk.clone(), listing)]);
                 }
-                Phase::Listed(identities) => held.mark_wanted(&identities, &answer.marked),
+                Phase::Listed(identities) => held.mark_wanted(&identities, &marked),
                 Phase::Summarized | Phase::Compared => {}
             }
             return Ok(table.take_due(*id));

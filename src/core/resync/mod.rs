@@ -2,6 +2,7 @@
 
 pub(crate) mod definition;
 pub mod held_chunks;
+mod keyless_pass;
 pub(crate) mod ownership;
 pub(crate) mod row_hasher;
 pub(crate) mod target_range;

@@ -63,10 +63,10 @@ impl CascadeGraph {
         self.children.get(&parent).into_iter().flatten().copied()
     }
 
-    /// Whether the table is in no cascade cycle with other tables. It may still refer to itself.
-    pub(crate) fn has_no_mutual_cycle(&self, table: SchemaId) -> bool {
+    /// Returns the other tables with which this table forms a cascade cycle.
+    pub(crate) fn cycle(&self, table: SchemaId) -> impl Iterator<Item = SchemaId> {
         self.children(table)
-            .all(|child| child == table || self.children(child).all(|other| other != table))
+            .filter(move |child| *child != table && self.children(*child).any(|other| other == table))
     }
 
     /// Returns the tables that must be copied before this table: its parents, except those that are also its children.

@@ -50,6 +50,8 @@ pub struct ColumnDefinition {
     pub is_auto_increment: bool,
     pub generated: Option<Generated>,
     pub is_invisible: bool,
+    /// MariaDB's `COMPRESSED`. Such a column can be copied, but not decoded from the binary log.
+    pub is_compressed: bool,
     pub srid: Option<u32>,
     /// A check that belongs to the column. Only MariaDB has these; MySQL turns them into table constraints.
     pub check: Option<Expression>,
@@ -77,6 +79,7 @@ impl ColumnClause {
             column: ColumnDefinition {
                 is_nullable: !is_serial && !is_legacy_timestamp,
                 is_auto_increment: is_serial,
+                is_compressed: cursor.is_printed && cursor.eat("compressed"),
                 ..ColumnDefinition::new(name, declared.data_type)
             },
             text_length: declared.text_length,
@@ -283,6 +286,7 @@ impl ColumnDefinition {
             is_auto_increment: false,
             generated: None,
             is_invisible: false,
+            is_compressed: false,
             srid: None,
             check: None,
             options: Options::default(),
@@ -521,6 +525,7 @@ impl ColumnDefinition {
         let hides_default = self.default == Some(ColumnDefault::Null) && matches!(self.data_type, DataType::Text(_));
         let words = [
             Some(self.type_sql()),
+            self.is_compressed.then(|| "/*M!100301 COMPRESSED*/".into()),
             collation.map(|collation| match collation.name() {
                 "binary" => "CHARACTER SET binary".into(),
                 name if !self.states_collation => format!("COLLATE {name}"),

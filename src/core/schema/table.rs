@@ -216,6 +216,15 @@ impl TableDefinition {
         parents
     }
 
+    /// Removes the defaults that use a sequence, so that the table can be created before its sequences.
+    pub fn omit_sequence_defaults(&mut self) {
+        for column in &mut self.columns {
+            if column.expressions().any(|expression| expression.sequences().next().is_some()) {
+                column.default = None;
+            }
+        }
+    }
+
     /// Returns every other table and sequence that the definition names.
     pub fn references(&self) -> impl Iterator<Item = &TableName> {
         self.parents()

@@ -118,6 +118,9 @@ impl Translator<'_> {
         if !target.is_mysql_at_least(80_000) && column.srid.take().is_some() {
             self.notes.push(format!("column `{name}` accepts any SRID"));
         }
+        if !target.is_mariadb() && std::mem::take(&mut column.is_compressed) {
+            self.notes.push(format!("column `{name}` is not compressed"));
+        }
         column.is_nullable |= target.is_mariadb() && column.generated.is_some();
         let needs_value = !column.is_nullable && column.default.is_none() && !column.is_auto_increment;
         if column.is_invisible && (!target.has_invisible_columns() || target.is_mariadb() && needs_value) {

@@ -121,6 +121,11 @@ impl CopyRow {
         }
     }
 
+    /// Whether the target table has all its rows and indexes.
+    pub fn is_complete(&self) -> bool {
+        self.is_done && !self.lacks_indexes
+    }
+
     /// Whether the table's last or current copy is a resynchronization in place.
     pub fn is_compared(&self) -> bool {
         self.old_rows == ExistingRowsAction::Compared

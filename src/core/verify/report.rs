@@ -38,6 +38,10 @@ pub struct VerifyRequest {
     /// cut-over from resuming a verification that it did not start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cutover: Option<u32>,
+    /// Identifies the run of `peer copy` that requested this verification. Several tables are then compared at once, each as soon as
+    /// it is copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_run: Option<u32>,
     /// Whether to compare only the table definitions and no rows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub definitions_only: bool,
@@ -143,6 +147,14 @@ pub struct ColumnDifference {
     pub column: String,
     pub source: Value,
     pub target: Value,
+}
+
+impl TableResult {
+    /// Whether all rows and the definition were compared, and none differs.
+    pub fn is_equal(&self) -> bool {
+        let is_compared = self.is_done && self.left_out.is_none() && self.failure.is_none() && self.unsettled == 0;
+        is_compared && self.differences == 0 && self.definition_differences.is_empty() && self.extra_rows == ExtraRows::All
+    }
 }
 
 impl ListedDifference {

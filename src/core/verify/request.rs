@@ -3,6 +3,8 @@
 //! `mysql::verify::comparison` asks both sides the same questions. The answers are digests that the servers compute, so rows are
 //! not transferred.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
@@ -14,6 +16,11 @@ use crate::core::verify::outline::TableOutline;
 pub(crate) const KEYS_MAX: usize = 500;
 /// Maximum rows whose digests are listed in one answer. A larger range must be split.
 pub(crate) const ROWS_MAX: usize = 2000;
+
+/// Returns the time allowed for one query of a table's rows. Every query of a table without a key reads all of it.
+pub(crate) fn query_timeout(table: &TableSchema) -> Duration {
+    Duration::from_secs(if table.key.is_some() { 300 } else { 7 * 24 * 3600 })
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

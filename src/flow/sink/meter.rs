@@ -131,6 +131,9 @@ impl SinkMeter {
         state.received = progress.executed.gtids().clone();
         state.applied = progress.executed.gtids().clone();
         self.feed.set_start(&state.applied);
+        if state.is_started {
+            self.feed.set_copy(&progress.copy);
+        }
         state.durable = progress.executed.clone();
         state.durable_seq = progress.seq;
         state.status.binlog_file.clone_from(&progress.position.file);
@@ -278,6 +281,7 @@ impl SinkMeter {
         state.received.union(executed);
         state.applied.union(executed);
         self.feed.add_applied(executed);
+        self.feed.set_copy(copy);
         state.status.tables = copy.iter().map(table).collect();
         state.set_phase();
     }
@@ -332,7 +336,13 @@ impl SinkMeter {
         self.state.lock().copy_held(self.now())
     }
 
+    /// Records a committed schema change. Call it before `started`.
+    pub fn schema_changed(&self, gtid: &TransactionId) {
+        self.feed.schema_changed(gtid);
+    }
+
     pub fn copied(&self, row: &CopyRow) {
+        self.feed.copied(row);
         let mut state = self.state.lock();
         if let Some(found) = state.table(&row.table) {
             *found = table(row);

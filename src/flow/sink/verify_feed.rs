@@ -4,7 +4,7 @@
 //! verification writes its results, which `SinkMeter` publishes. The lock is held only briefly, so the sink never waits for a
 //! comparison.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::ids::JobId;
 use crate::core::row::change::Key;
-use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;
@@ -41,6 +42,9 @@ struct State {
     started_at: Instant,
     changes: RecentChanges,
     applied: Applied,
+    /// The tables that lack rows or indexes; `None` until the job has its first progress.
+    uncopied: Option<BTreeSet<TableName>>,
+    last_change: Option<TransactionId>,
     report: Option<ContinuousReport>,
     /// The report and start time of an operator-requested comparison that found all rows equal.
     proof: Option<(VerifyReport, Instant)>,
@@ -52,6 +56,8 @@ impl Default for VerifyFeed {
             started_at: Instant::now(),
             changes: RecentChanges::default(),
             applied: Applied::default(),
+            uncopied: None,
+            last_change: None,
             report: None,
             proof: None,
         };
@@ -87,6 +93,49 @@ impl VerifyFeed {
     pub fn written(&self, group: &Group, tables: &GroupTables) {
         let state = &mut *self.state.lock();
         state.changes.record(group, tables, state.started_at.elapsed());
+        if let Some(part) = group.parts.iter().rfind(|part| !part.changes.is_empty()) {
+            state.last_change = Some(part.gtid.clone());
+        }
+    }
+
+    pub fn schema_changed(&self, gtid: &TransactionId) {
+        self.state.lock().last_change = Some(gtid.clone());
+    }
+
+    /// Returns the last transaction that has changed a row or a table of the target since the sink started.
+    pub fn last_change(&self) -> Option<TransactionId> {
+        self.state.lock().last_change.clone()
+    }
+
+    /// Records the copy progress of all tables.
+    pub fn set_copy(&self, copy: &[CopyRow]) {
+        let uncopied = copy.iter().filter(|row| !row.is_complete());
+        self.state.lock().uncopied = Some(uncopied.map(|row| row.table.clone()).collect());
+    }
+
+    /// Records the copy progress of one table.
+    pub fn copied(&self, row: &CopyRow) {
+        let Some(uncopied) = &mut self.state.lock().uncopied else {
+            return;
+        };
+        if row.is_complete() {
+            uncopied.remove(&row.table);
+        } else {
+            uncopied.insert(row.table.clone());
+        }
+    }
+
+    /// Returns the number of tables that lack rows or indexes; `None` until the job has its first progress.
+    pub fn uncopied_tables(&self) -> Option<usize> {
+        self.state.lock().uncopied.as_ref().map(BTreeSet::len)
+    }
+
+    pub fn is_copied(&self, table: &TableName) -> bool {
+        self.state
+            .lock()
+            .uncopied
+            .as_ref()
+            .is_some_and(|uncopied| !uncopied.contains(table))
     }
 
     /// Sets how many changed rows are compared per second. With 0, no rows are recorded.

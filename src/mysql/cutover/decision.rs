@@ -8,10 +8,11 @@ use crate::core::cutover::server_command::CutoverParams;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
+use crate::mysql::objects::programs;
+use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::{quote, stored_programs};
 
 const COLUMNS: &str = "id VARCHAR(160) CHARACTER SET ascii NOT NULL PRIMARY KEY, read_only_before TINYINT, offline_before BOOL, \
     is_committed BOOL, is_settled BOOL NOT NULL DEFAULT 0, reverse_start_gtid_set MEDIUMTEXT CHARACTER SET ascii, \
@@ -209,9 +210,7 @@ impl<'a> LockedDecision<'a> {
                     let sql = format!("UPDATE {table} SET is_committed = 0, is_settled = 1 WHERE id != {id} AND {stale}");
                     self.session.execute(sql).await?;
                 }
-                ServerChange::EnableEvents(enable) => {
-                    stored_programs::set_events(self.session, &self.terms.events, enable).await?
-                }
+                ServerChange::EnableEvents(enable) => programs::set_events(self.session, &self.terms.events, enable).await?,
             }
         }
         Ok(())

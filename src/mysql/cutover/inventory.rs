@@ -3,14 +3,13 @@
 
 use crate::core::cutover::definers::{StoredProgram, unfenced};
 use crate::core::cutover::server_command::{Inventory, ObjectKind, ServerObject};
-use crate::core::table::schema::TableName;
-use crate::mysql::activity;
-use crate::mysql::cutover::accounts::{self, text_list};
+use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::quote;
+use crate::mysql::objects::programs::{self, ListedProgram};
+use crate::mysql::objects::{accounts, listing};
+use crate::mysql::quote::{self, text_list};
 use crate::mysql::session::Session;
-use crate::mysql::stored_programs::{self, ListedProgram};
 
 const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
 
@@ -36,17 +35,11 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<In
         may_create_accounts: grants.has_global("CREATE USER"),
         ..Inventory::default()
     };
-    let sql = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA IN ({})",
-        text_list(schemas)
-    );
-    inventory.tables = session
-        .rows(sql)
-        .await?
-        .into_iter()
-        .map(|(schema, table)| TableName { schema, table })
-        .collect();
-    let programs = stored_programs::list(session, "NOT IN ('mysql', 'sys')").await?;
+    let tables = listing::tables(session, schemas).await?;
+    inventory.tables = tables.into_iter().map(|table| table.name).collect();
+    inventory.schemas = listing::user_schemas(session).await?;
+    inventory.schemas.retain(|schema| session.allowed_schemas().allows(schema));
+    let programs = programs::list(session, "NOT IN ('mysql', 'sys')").await?;
     for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
         inventory.objects.push(program.object.clone());
         let defined = inventory.definers.entry(program.definer.clone()).or_default();
@@ -112,11 +105,15 @@ async fn inventory_accounts(
         .filter(|account| privileged.contains(account))
         .collect();
     let mut clients = activity::all_processes(session).await?;
-    clients.retain(|process| !process.command.starts_with("Binlog Dump"));
+    // The user name and the client's host determine the account, so sessions that share both with this one are the job's.
+    let own_id = u64::from(session.connection_id());
+    let login = |process: &Process| (process.user.clone(), client_host(process).to_owned());
+    let own_login = clients.iter().find(|process| process.id == own_id).map(login);
+    clients.retain(|process| !process.command.starts_with("Binlog Dump") && Some(login(process)) != own_login);
     inventory.privileged = writers.iter().map(|account| name(account)).collect();
     inventory.connected = writers
         .iter()
-        .filter(|account| clients.iter().any(|client| client.user == account.name))
+        .filter(|account| clients.iter().any(|client| may_use(client, account)))
         .map(|account| name(account))
         .collect();
     // An administrator account is copied only if it is the definer of an object. Roles are not copied; instead, each account is
@@ -140,15 +137,14 @@ async fn inventory_accounts(
     Ok(())
 }
 
-pub(super) async fn counters(session: &mut Session, schemas: &[String]) -> Result<Vec<(TableName, u64)>, Error> {
-    let sql = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ({}) AND AUTO_INCREMENT IS NOT NULL",
-        text_list(schemas)
-    );
-    let rows = session.rows::<(String, String, u64)>(sql).await?.into_iter();
-    Ok(rows
-        .map(|(schema, table, next)| (TableName { schema, table }, next))
-        .collect())
+fn client_host(process: &Process) -> &str {
+    process.host.rsplit_once(':').map_or(&process.host, |(host, _)| host)
+}
+
+/// Whether a session may be logged in as this account. Only a local client can use an account for the local host.
+fn may_use(client: &Process, account: &ServerObject) -> bool {
+    let is_local = |host: &str| ["localhost", "127.0.0.1", "::1"].contains(&host);
+    client.user == account.name && (!is_local(&account.scope) || is_local(client_host(client)))
 }
 
 /// Returns whether a transaction is writing to these schemas. If metadata lock instrumentation is unavailable, any

@@ -1,6 +1,5 @@
 //! The server side of a switch: executes the commands of `core::cutover::server_command`, each on its own connection.
 
-mod accounts;
 pub(crate) mod closed_source;
 mod decision;
 mod inventory;
@@ -11,12 +10,13 @@ use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::stream::transaction_set::PositionForm;
 use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;
+use crate::mysql::objects::{accounts, listing, programs};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::store;
-use crate::mysql::sink::tables::counters;
+use crate::mysql::sink::tables::{counters, create};
 use crate::mysql::source::binlog::positions::{self, parse_set};
-use crate::mysql::{credentials, grants, stored_programs};
+use crate::mysql::{credentials, grants};
 
 /// Session settings. `lock_wait_timeout` is short, because applications queue behind a statement that waits for a lock.
 /// `wait_timeout` is short, so that the server ends the session of a frozen peer and releases its locks.
@@ -68,23 +68,25 @@ async fn execute(
     match order {
         ServerCommand::Inspect => {}
         ServerCommand::Survey(schemas) => answer.survey = inventory::read(session, schemas).await?,
-        ServerCommand::ReadCounters(schemas) => answer.counters = inventory::counters(session, schemas).await?,
+        ServerCommand::ReadCounters(schemas) => answer.counters = listing::counters(session, schemas).await?,
         ServerCommand::FindWriters(schemas) => answer.has_writers = inventory::has_writers(session, schemas).await?,
         ServerCommand::RaiseCounters(wanted) => {
             for (table, next) in wanted {
                 counters::raise_once(session, table, *next).await?;
             }
         }
-        ServerCommand::Show(object) => answer.definition = Some(stored_programs::show(session, object).await?),
+        ServerCommand::Show(object) => answer.definition = Some(programs::show(session, object).await?),
         ServerCommand::ShowAccount(account, schemas) => {
             answer.account = Some(Box::new(accounts::show(session, account, schemas).await?))
         }
         ServerCommand::ShowPrivileges(definer) => answer.privileges = grants::of_definer(session, definer).await?,
-        ServerCommand::Create(definition) => stored_programs::create(session, definition).await?,
-        ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
-        ServerCommand::TryTrigger(definition) => {
-            stored_programs::try_trigger(session, &trial_schema(meta.schema()), definition).await?
+        ServerCommand::Create(definition) => {
+            // A job creates only the schemas that have tables.
+            create::ensure_schema(session, &definition.object.scope, None).await?;
+            programs::create(session, definition).await?;
         }
+        ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
+        ServerCommand::TryTrigger(definition) => programs::try_trigger(session, &trial_schema(meta.schema()), definition).await?,
         ServerCommand::Prepare(terms) => drop(LockedDecision::lock(session, meta, terms).await?),
         ServerCommand::Hold(terms) => {
             answer.is_committed = LockedDecision::lock(session, meta, terms).await?.block_writes().await?

@@ -219,6 +219,16 @@ impl Flavor {
         }
     }
 
+    /// Returns the privileges with which an account can name any other as a definer, even one that is missing or an administrator.
+    pub(crate) fn definer_privileges(self) -> &'static [&'static str] {
+        match self.server.family {
+            Family::MariaDb => &["SET USER"],
+            Family::MySql if self.is_mysql_5_7() => &["SUPER"],
+            Family::MySql if self.server.number < 80_200 => &["SET_USER_ID", "SYSTEM_USER"],
+            Family::MySql => &["SET_ANY_DEFINER", "ALLOW_NONEXISTENT_DEFINER", "SYSTEM_USER"],
+        }
+    }
+
     /// Returns the SQL name of an account or role in `mysql.user`. MariaDB's roles have no host.
     pub(crate) fn grantee(self, user: &str, host: &str) -> String {
         if self.server.is_mariadb() && host.is_empty() {

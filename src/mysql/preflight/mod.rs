@@ -78,7 +78,6 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
     source_details(&mut session, spec, &tables, &grants, findings).await?;
     let is_streamed = spec.source.start != StartPoint::SnapshotOnly;
     findings.extend(source_values::check(&mut session, &tables.generated, is_streamed).await?);
-    findings.push(source_sizes::check_keyless(&mut session, spec, &tables).await?);
     findings.push(source_sizes::check_history(&mut session, spec, &grants).await?);
     if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
         let start = source_server::check_start(&mut session, spec, endpoint, own).await;

@@ -1,21 +1,16 @@
-//! Checks for problems with the amount of data that a copy reads: keyless tables that do not fit in one chunk, and old row
-//! versions that slow down every read.
+//! Estimates the amount of data that a copy reads, and checks for old row versions that slow down every read.
 //!
 //! Free disk space is not checked, because no server reports it over SQL.
 
-use std::collections::BTreeMap;
-
 use crate::core::check::finding::{Check, Finding};
-use crate::core::copy::row_bag::KEYLESS_READ_MAX;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::table::schema::TableName;
 use crate::mysql::activity;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::preflight::source_tables::{ReadableTables, list, schema_list};
+use crate::mysql::preflight::source_tables::schema_list;
 use crate::mysql::session::Session;
-use crate::mysql::suggested_sql::{ADD_KEY_NOTE, add_key};
 
 /// History list length (unpurged transactions) above which the check warns. MySQL has no default limit
 /// (`innodb_max_purge_lag` is off), so this is an estimate: an idle server has less than a thousand, and one forgotten
@@ -29,12 +24,8 @@ fn is_copy(spec: &JobSpec) -> bool {
 
 /// Returns the server's estimate of the tables' total data size in bytes.
 pub(super) async fn table_bytes(session: &mut Session, tables: &[TableName]) -> Result<u64, Error> {
-    Ok(sizes(session, tables).await?.values().sum())
-}
-
-async fn sizes(session: &mut Session, tables: &[TableName]) -> Result<BTreeMap<TableName, u64>, Error> {
     let Some(schemas) = schema_list(tables) else {
-        return Ok(BTreeMap::new());
+        return Ok(0);
     };
     let sql = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, COALESCE(DATA_LENGTH, 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ({schemas})"
@@ -43,40 +34,7 @@ async fn sizes(session: &mut Session, tables: &[TableName]) -> Result<BTreeMap<T
     let sizes = sizes
         .into_iter()
         .map(|(schema, table, bytes)| (TableName { schema, table }, bytes));
-    Ok(sizes.filter(|(name, _)| tables.contains(name)).collect())
-}
-
-/// Checks the size of keyless tables, because each is copied as one chunk that a peer holds in memory.
-pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: &ReadableTables) -> Result<Finding, Error> {
-    let check = Check::new(ErrorCode::KeylessTableTooLarge, "size of tables without a key");
-    let keyless = found.usable.iter().filter(|table| !table.has_key);
-    let keyless: Vec<TableName> = keyless.map(|table| table.source.clone()).collect();
-    if keyless.is_empty() || !is_copy(spec) {
-        return Ok(check.ok("no table without a key is copied"));
-    }
-    let mut large = sizes(session, &keyless).await?;
-    large.retain(|_, bytes| *bytes > KEYLESS_READ_MAX);
-    if large.is_empty() {
-        return Ok(check.ok("each fits in a single chunk"));
-    }
-    let texts: Vec<String> = large
-        .iter()
-        .map(|(name, bytes)| format!("{name} (about {} MiB)", bytes >> 20))
-        .collect();
-    let of_large = found.usable.iter().filter(|table| large.contains_key(&table.source));
-    let fix = of_large.map(|table| add_key(&table.source, &table.columns));
-    Ok(check.warn(
-        list(&texts),
-        format!(
-            "at most {} MiB of rows, because a table without a key cannot be split into chunks; copying a larger table stops the \
-             job",
-            KEYLESS_READ_MAX >> 20
-        ),
-        format!(
-            "{}; -- or select fewer rows with `where`; {ADD_KEY_NOTE}",
-            fix.collect::<Vec<_>>().join("; ")
-        ),
-    ))
+    Ok(sizes.filter(|(name, _)| tables.contains(name)).map(|(_, bytes)| bytes).sum())
 }
 
 /// Checks for unpurged old row versions, which slow down every chunk read of a copy.

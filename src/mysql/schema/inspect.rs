@@ -98,8 +98,7 @@ async fn read_definition(session: &mut Session, name: &TableName) -> Result<Tabl
     let mut table = parsed.map_err(|reason| Error::Unsuitable {
         object: format!("table {name}"),
         found: Redactable::sensitive(format!("a definition with {reason}")),
-        expected: "a table without system versioning, compressed columns or syntax that this version of peer does not know"
-            .into(),
+        expected: "a table without system versioning or other syntax that this version of peer does not know".into(),
         fix: "exclude the table from the job, or alter it so that it does not use this feature".into(),
     })?;
     for column in &mut table.columns {
@@ -237,7 +236,7 @@ impl SchemaInfo {
             "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {} AND COLUMN_TYPE LIKE '%*/'",
             tables_condition(names)
         );
-        if session.flavor().server().is_mariadb() {
+        if session.flavor().server().is_mariadb() && !session.ignores_binlog() {
             for (schema, table, column, kind) in session.rows::<(String, String, String, String)>(sql).await? {
                 catalogue.undecodable.insert(TableName { schema, table }, (column, kind));
             }
@@ -268,6 +267,10 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
     let mut table = TableSchema::defined(name.clone(), read_definition(session, name).await?);
     if session.flavor().has_usable_minimal_images() {
         table.defaults = Some(defaults::read(session, &table).await?);
+    }
+    // Without the binary log, no change is replicated, so the target has no cascade to repeat.
+    if session.ignores_binlog() {
+        table.cascades.clear();
     }
     let is_unlogged = !table.cascades.is_empty() && cascades::has_unlogged_cascades(session).await?;
     for cascade in &mut table.cascades {

@@ -60,6 +60,8 @@ pub(crate) struct Applier<'a> {
     empty: EmptyTransactions,
     /// Flow-control credit not yet returned for items that were received but are neither applied nor in flight.
     credit: u64,
+    /// The table whose reset has interrupted a transaction. The next stream sends that transaction again.
+    due_reset: Option<SchemaId>,
     maintenance: Maintenance,
     comparer: Comparer,
 }
@@ -90,6 +92,7 @@ impl<'a> Applier<'a> {
             grouper,
             empty: EmptyTransactions::default(),
             credit: 0,
+            due_reset: None,
             maintenance: Maintenance::default(),
             comparer: Comparer::new(job.spec.sink.endpoint().clone()),
         }
@@ -136,6 +139,10 @@ impl<'a> Applier<'a> {
             let is_last = matches!(arrived.item, Item::Scope(_));
             let is_start = matches!(arrived.item, Item::Start { .. });
             self.apply(arrived, &mut items, stop).await?;
+            if let Some(table) = self.due_reset.take() {
+                Box::pin(self.apply_serially(Item::Reset { table }, 0, stop)).await?;
+                return Ok(StreamEnd::SchemaChanged);
+            }
             if is_start && self.differs_from_start() || self.target.conflict_state().stale().is_invalidated() {
                 self.complete_all().await?;
                 return Ok(StreamEnd::SchemaChanged);
@@ -450,7 +457,7 @@ impl<'a> Applier<'a> {
         Ok(self.grouper.push(part)?)
     }
 
-    /// Returns the next part of the current transaction; `None` if the stream ends or is stopped first.
+    /// Returns the next part of the current transaction; `None` if the stream ends, is stopped or resets a table first.
     async fn next_part(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<Option<TxnPart>, FlowError> {
         // Return flow-control credit early, which is safe because the group has its own size limit. Otherwise incompressible rows
         // could exhaust the flow-control window before they fill a group, and the next part would never arrive.
@@ -470,6 +477,10 @@ impl<'a> Applier<'a> {
             self.credit += credit;
             return match item {
                 Item::Txn(part) => Ok(Some(part)),
+                Item::Reset { table } => {
+                    self.due_reset = Some(table);
+                    Ok(None)
+                }
                 other => Err(FlowError::out_of_order(other.kind(), "the next part of a transaction")),
             };
         }
@@ -760,6 +771,7 @@ impl<'a> Applier<'a> {
         self.refresh_tables(&tables.changed().map(|(at, _)| at).collect::<Vec<_>>())
             .await?;
         self.report.meter().set_activity(None);
+        self.report.meter().schema_changed(&ddl.gtid);
         let mut added = TransactionSet::default();
         if self.target.progress().executed.contains(&ddl.gtid) {
             added.add(&ddl.gtid);

@@ -1,6 +1,10 @@
 //! Creates, empties and checks the job's tables on the target, and keeps `TargetTables` in step with their definitions.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::future::try_join_all;
+use itertools::Itertools;
 
 use crate::core::apply::group::Group;
 use crate::core::copy::deferred_index::deferred_indexes;
@@ -21,6 +25,11 @@ use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
+
+/// Maximum number of sessions that create tables at once. Most of the time of a CREATE TABLE is spent waiting for the disk.
+const CREATING_SESSIONS: usize = 4;
+/// Number of tables for which another session pays off.
+const TABLES_PER_SESSION: usize = 8;
 
 /// Borrowed from `Target` for one operation. Operations that write require that nothing is in flight.
 #[derive(Debug)]
@@ -96,7 +105,7 @@ impl<'a> TableManager<'a> {
         let prepared = self.create_tables(tables, copy, created).await;
         self.committer.execute(STRICT).await?;
         let prepared = prepared?;
-        self.check_triggers().await?;
+        self.tables.register_all(self.committer.owner(), tables).await?;
         let copy_row = |plan: &CopyPlan| {
             let at = plan.table.0 as usize;
             let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
@@ -123,20 +132,69 @@ impl<'a> TableManager<'a> {
         copy: &[CopyPlan],
         created: &AtomicUsize,
     ) -> Result<Vec<PreparedTable>, Error> {
+        let copied: HashSet<usize> = copy.iter().map(|plan| plan.table.0 as usize).collect();
+        let new = self.create_concurrently(tables, created).await?;
+        let mut existing_tables: Vec<TableSchema> = new.iter().map(|at| tables[*at].on_target().into_owned()).collect();
         let mut prepared = Vec::new();
-        let mut existing_tables = Vec::new();
-        for (id, at) in (0..).map(SchemaId).zip(0..tables.len()) {
-            let is_copied = copy.iter().any(|plan| plan.table == id);
+        for at in 0..tables.len() {
+            if new.contains(&at) {
+                prepared.push(PreparedTable {
+                    is_new: copied.contains(&at),
+                    ..PreparedTable::default()
+                });
+                continue;
+            }
             let mut source = tables[at].clone();
-            prepared.push(
-                self.create_table(tables, &mut source, is_copied, &mut existing_tables)
-                    .await?,
-            );
-            self.register_table(id, &source).await?;
+            let creating = self.create_table(tables, &mut source, copied.contains(&at), &mut existing_tables);
+            prepared.push(creating.await?);
             tables[at] = source;
-            created.store(prepared.len(), Ordering::Relaxed);
+            created.fetch_add(1, Ordering::Relaxed);
         }
         Ok(prepared)
+    }
+
+    /// Creates the missing tables that have no other writer, on several sessions, and returns their numbers. A table that the server
+    /// refuses is left to `create_table`, which adapts it to its related tables or reports the error.
+    async fn create_concurrently(&mut self, tables: &[TableSchema], created: &AtomicUsize) -> Result<HashSet<usize>, Error> {
+        let owner = self.committer.owner();
+        let server = owner.control().flavor().server();
+        let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
+        let existing = inspect::collations(owner.control(), &names).await?;
+        let shared = shared::possibly_shared(owner, &names).await?;
+        let mut missing = Vec::new();
+        for (at, table) in tables.iter().enumerate() {
+            let mut table = table.clone();
+            table.choose_plain_columns(server);
+            let is_own = !table.is_merged() && !shared.contains(&names[at]);
+            let is_simple = table.state.plain_columns.is_empty() && create::require_features(&table.on_target(), server).is_ok();
+            if is_own && is_simple && !existing.contains_key(&names[at]) {
+                missing.push((at, table.on_target().into_owned()));
+            }
+        }
+        let mut sessions = Vec::new();
+        for _ in 0..CREATING_SESSIONS.min(missing.len() / TABLES_PER_SESSION) {
+            match owner.connect_for_ddl().await {
+                Ok(session) => sessions.push(session),
+                Err(error) if error.server_code().is_some() => break,
+                Err(error) => return Err(error),
+            }
+        }
+        let Some(session) = sessions.first_mut() else {
+            return Ok(HashSet::new());
+        };
+        for (_, table) in missing.iter().unique_by(|(_, table)| &table.name.schema) {
+            let ensuring = create::ensure_schema(session, &table.name.schema, table.schema_collation.as_deref());
+            ensuring.await.map_err(|error| error.with_table(&table.name))?;
+        }
+        let next = AtomicUsize::new(0);
+        let creating = sessions
+            .iter_mut()
+            .map(|session| create_until_done(session, &missing, &next, created));
+        let new = self.committer.with_heartbeats(try_join_all(creating)).await??;
+        for session in sessions {
+            self.committer.owner().close_session(session).await?;
+        }
+        Ok(new.into_iter().flatten().collect())
     }
 
     /// Creates a table unless it already exists on the target. `tables` lists all tables of the job. `existing_tables` lists the target
@@ -261,6 +319,27 @@ impl<'a> TableManager<'a> {
         self.committer.session().rollback().await?;
         outcome
     }
+}
+
+/// Takes tables from `missing` by the shared index `next`, and returns the numbers of those that were created.
+async fn create_until_done(
+    session: &mut Session,
+    missing: &[(usize, TableSchema)],
+    next: &AtomicUsize,
+    created: &AtomicUsize,
+) -> Result<Vec<usize>, Error> {
+    let mut new = Vec::new();
+    while let Some((at, table)) = missing.get(next.fetch_add(1, Ordering::Relaxed)) {
+        match create::create_table(session, table, &[]).await {
+            Ok(()) => {
+                new.push(*at);
+                created.fetch_add(1, Ordering::Relaxed);
+            }
+            Err(error) if error.is_connection_gone() => return Err(error),
+            Err(_) => {}
+        }
+    }
+    Ok(new)
 }
 
 async fn create_if_missing(

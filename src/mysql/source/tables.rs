@@ -14,7 +14,6 @@ use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::patterns::compile_patterns;
 use crate::mysql::error::Error;
-use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::own_schemas;
 use crate::mysql::schema::{cascades, inspect};
 use crate::mysql::session::Session;
@@ -227,18 +226,6 @@ pub(crate) async fn selected_schema_collations(session: &mut Session, spec: &Job
     let wanted = spec.scope().selector();
     collations.retain(|schema, _| wanted.has_schema(schema));
     Ok(collations)
-}
-
-/// Returns the base tables of a schema. The list is empty unless the account is guaranteed to see all of them.
-pub(crate) async fn tables_in_schema(session: &mut Session, schema: &str) -> Result<Vec<String>, Error> {
-    if !Grants::read(session).await?.has("SELECT", schema) {
-        return Ok(Vec::new());
-    }
-    let sql = format!(
-        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_TYPE <> 'VIEW' ORDER BY 1",
-        quote::text(schema)
-    );
-    session.rows(sql).await
 }
 
 /// Whether the schema holds peer's own tables (docs/algorithms/fenced-commit.md).

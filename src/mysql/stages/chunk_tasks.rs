@@ -5,15 +5,17 @@
 //! task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are owned by this
 //! module and end with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Poll;
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::core::copy::row_bag::KEYLESS_READ_MAX;
+use crate::core::copy::copy_state::CopyState;
 use crate::core::copy::table_copy::CopyTable;
 use crate::core::disposition::Disposition;
-use crate::core::job::spec::{CopySpec, DatabaseSpec};
+use crate::core::job::spec::{CopySpec, DatabaseSpec, address};
 use crate::core::row::change::Key;
 use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::table::schema::SchemaId;
@@ -21,14 +23,17 @@ use crate::flow::join::unwrap_join;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
+use crate::mysql::source::chunks::scan::ScanRequest;
 use crate::mysql::source::session::{self, check_server};
-use crate::mysql::stages::chunk_errors::RETRIES_MAX;
 use crate::mysql::stages::interleaver::Interleaver;
 
 /// Maximum bytes of a chunk when it is read. It may grow beyond this later, as the stream folds changes into it.
 const CHUNK_READ_MAX: u64 = 8 << 20;
 /// Pause before a table is read again after concurrent changes invalidated its chunk. It is multiplied by the number of retries.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+/// After this many consecutive retries, writers are locked out for the moment at which a scan begins.
+const RETRIES_BEFORE_LOCK: u32 = 5;
 
 #[derive(Debug)]
 enum ReadResult {
@@ -40,12 +45,14 @@ enum ReadResult {
 #[derive(Debug)]
 struct FinishedRead {
     table: SchemaId,
-    reader: ChunkReader,
+    /// `None` after a scan, which has its own connections.
+    reader: Option<ChunkReader>,
     answer: ReadResult,
 }
 
 #[derive(Debug)]
 struct FailedRead {
+    table: SchemaId,
     error: Box<Error>,
     /// The binlog position right after the failure. If a schema change caused the failure, that change appears before this
     /// position. `None` if a schema change cannot be the cause.
@@ -62,6 +69,8 @@ pub struct ChunkTasks {
     busy: BTreeSet<SchemaId>,
     /// Upper keys of the chunks that are ready to be opened.
     bounds: Vec<(SchemaId, Option<Key>)>,
+    /// The view and the pieces of each open scan. Dropping a receiver ends the scan.
+    scans: BTreeMap<SchemaId, mpsc::Receiver<ReadOutcome>>,
     idle: Vec<ChunkReader>,
     running: JoinSet<Result<FinishedRead, FailedRead>>,
     /// Failures that may have been caused by a schema change. A failure becomes an error if the stream reaches the failure's
@@ -77,6 +86,7 @@ impl ChunkTasks {
             copy_spec: CopySpec::default(),
             busy: BTreeSet::new(),
             bounds: Vec::new(),
+            scans: BTreeMap::new(),
             idle: Vec::new(),
             running: JoinSet::new(),
             doubts: Vec::new(),
@@ -98,15 +108,17 @@ impl ChunkTasks {
         let copy = interleaver.copy();
         let tables_max = usize::try_from(self.copy_spec.parallel).unwrap_or(usize::MAX);
         let is_active = |id, table: &CopyTable| table.is_open() || self.busy.contains(&id);
-        let active = copy.tables().filter(|(id, table)| is_active(*id, table)).count();
-        let next: Vec<(SchemaId, &CopyTable)> = copy
-            .tables()
-            .filter(|(id, table)| table.has_unread_rows() && !is_active(*id, table) && !copy.is_held(*id))
-            .take(tables_max.saturating_sub(active))
-            .collect();
-        for (id, table) in next {
-            self.busy.insert(id);
-            self.find_bound(id, table);
+        let active: Vec<_> = copy.tables().filter(|(id, table)| is_active(*id, table)).collect();
+        let mut vacant = tables_max.saturating_sub(active.len());
+        // One scan runs at a time, because it needs four connections. The tables of a cycle must begin together.
+        let mut is_scanning = active.iter().any(|(_, table)| table.needs_scan());
+        for (id, table) in copy.tables().filter(|(_, table)| table.has_unread_rows()) {
+            let has_room = table.keeps_restarting() || vacant > 0 && !(is_scanning && table.needs_scan());
+            if has_room && !table.is_open() && !copy.is_held(id) && self.busy.insert(id) {
+                vacant = vacant.saturating_sub(1);
+                is_scanning |= table.needs_scan();
+                self.find_bound(id, table);
+            }
         }
         for (id, high) in std::mem::take(&mut self.bounds) {
             self.read(id, high, interleaver);
@@ -114,78 +126,108 @@ impl ChunkTasks {
     }
 
     fn find_bound(&mut self, id: SchemaId, table: &CopyTable) {
-        if table.schema().key.is_none() {
-            self.bounds.push((id, None));
-            return;
-        }
-        let schema = table.schema().clone();
+        let schema = Some(table.schema().clone()).filter(|_| !table.is_read_whole());
         let low = table.cursor().cloned();
         let rows = table.chunk_rows(self.copy_spec.chunk_rows);
+        let delay = RETRY_DELAY.saturating_mul(table.retries()).min(RETRY_DELAY_MAX);
         let reader = self.reader();
         let thread_limit = self.copy_spec.max_threads_running;
-        self.spawn(async move {
+        self.spawn(id, async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             let mut reader = reader.open().await?;
             reader.yield_to_load(thread_limit).await?;
-            let bound = reader.bound(&schema, low.as_ref(), rows).await?;
-            Ok(FinishedRead {
-                table: id,
-                reader,
-                answer: ReadResult::Bound(bound),
-            })
+            let bound = match schema {
+                Some(schema) => reader.bound(&schema, low.as_ref(), rows).await?,
+                None => None,
+            };
+            Ok((Some(reader), ReadResult::Bound(bound)))
         });
     }
 
     /// Opens the chunk that ends at `high`. The chunk is read once all transactions that the stream has already passed are
     /// visible on the server.
     fn read(&mut self, id: SchemaId, high: Option<Key>, interleaver: &mut Interleaver) {
-        let range = interleaver.open(id, high);
+        let is_read_whole = interleaver.copy().table(id).is_some_and(CopyTable::is_read_whole);
+        let range = interleaver.open(id, high.filter(|_| !is_read_whole));
         let table = interleaver.copy().table(id).expect("it was open a moment ago");
-        let visible = table.required_position(interleaver.processed());
+        let after = table.required_position(interleaver.processed());
         let schema = table.schema().clone();
-        let retries = table.retries();
-        let reader = self.reader();
-        self.spawn(async move {
-            tokio::time::sleep(RETRY_DELAY * retries).await;
-            let mut reader = reader.open().await?;
-            reader.wait_for(&visible).await?;
-            let outcome = match schema.key {
-                Some(_) => reader.read(&schema, &range, CHUNK_READ_MAX).await?,
-                None => {
-                    let is_locked = retries >= RETRIES_MAX / 2;
-                    reader.read_keyless(&schema, KEYLESS_READ_MAX, is_locked).await?
-                }
+        if table.needs_scan() {
+            let is_locked = table.retries() >= RETRIES_BEFORE_LOCK;
+            let request = ScanRequest {
+                source: self.spec.clone(),
+                source_uuid: self.source_uuid.clone(),
+                table: schema,
+                range,
+                after,
+                locked_tables: if is_locked {
+                    interleaver.copy().with_ancestors(id)
+                } else {
+                    Vec::new()
+                },
             };
-            Ok(FinishedRead {
-                table: id,
-                reader,
-                answer: ReadResult::Read(outcome),
-            })
+            let (sender, receiver) = mpsc::channel(1);
+            self.scans.insert(id, receiver);
+            // If the chunk is still open when the scan ends, rows are missing.
+            return self.spawn(id, async move {
+                Box::pin(request.run(sender)).await?;
+                Ok((None, ReadResult::Read(ReadOutcome::Discarded)))
+            });
+        }
+        let reader = self.reader();
+        self.spawn(id, async move {
+            let mut reader = reader.open().await?;
+            reader.wait_for(&after).await?;
+            let outcome = reader.read(&schema, &range, CHUNK_READ_MAX).await?;
+            Ok((Some(reader), ReadResult::Read(outcome)))
         });
     }
 
-    /// Waits for the next task to end, or forever if none is running. If the task read a chunk, returns the result, even if the
-    /// chunk has been discarded meanwhile. Otherwise returns `None`.
+    /// Waits for the next task to end or a scan to deliver what its table awaits, or forever if none is running. Pieces are returned
+    /// only if `takes_pieces`. If the task read a chunk, returns the result, even if the chunk has been discarded meanwhile.
+    /// Otherwise returns `None`. Cancel-safe.
     ///
     /// # Errors
-    /// A connection failed, or leads to a different server.
-    pub async fn next(&mut self) -> Result<Option<(SchemaId, ReadOutcome)>, Error> {
-        let Some(ended) = self.running.join_next().await else {
-            return std::future::pending().await;
-        };
+    /// A connection failed or leads to a different server, or a scan that cannot resume was interrupted. The next stream resets
+    /// that table.
+    pub async fn next(&mut self, copy: &CopyState, takes_pieces: bool) -> Result<Option<(SchemaId, ReadOutcome)>, Error> {
+        self.scans.retain(|id, _| copy.table(*id).is_some_and(CopyTable::is_open));
+        let scans = &mut self.scans;
+        let delivered = std::future::poll_fn(|context| {
+            let is_awaited = |table: &CopyTable| table.awaits_view() || takes_pieces && table.awaits_piece();
+            for (id, scan) in scans.iter_mut().filter(|(id, _)| copy.table(**id).is_some_and(is_awaited)) {
+                if let Poll::Ready(Some(outcome)) = scan.poll_recv(context) {
+                    return Poll::Ready((*id, outcome));
+                }
+            }
+            Poll::Pending
+        });
         // Tasks are cancelled only when `self` is dropped. A task's panic is propagated here.
-        let done = match unwrap_join(ended) {
-            Ok(done) => done,
+        let ended = tokio::select! {
+            delivered = delivered => return Ok(Some(delivered)),
+            Some(ended) = self.running.join_next() => unwrap_join(ended),
+        };
+        let can_resume = |id| !copy.table(id).is_some_and(CopyTable::is_partly_emitted);
+        let done = match ended {
+            Ok(done) if can_resume(done.table) => done,
+            Ok(_) => {
+                let reason = "the read of a table without a key gave way to another session, and must begin again";
+                return Err(Error::lost(address(&self.spec), reason));
+            }
             Err(FailedRead {
+                table,
                 error,
                 explained_by: Some(position),
-            }) => {
+            }) if can_resume(table) => {
                 // Leave the table marked as busy, so that no further chunk of it is read.
                 self.doubts.push((position, *error));
-                return Ok(None);
+                return Ok(Some((table, ReadOutcome::Discarded)));
             }
             Err(failed) => return Err(*failed.error),
         };
-        self.idle.push(done.reader);
+        self.idle.extend(done.reader);
         match done.answer {
             ReadResult::Bound(high) => {
                 self.bounds.push((done.table, high));
@@ -209,12 +251,17 @@ impl ChunkTasks {
         }
     }
 
-    fn spawn(&mut self, work: impl Future<Output = Result<FinishedRead, Error>> + Send + 'static) {
+    fn spawn(
+        &mut self,
+        table: SchemaId,
+        work: impl Future<Output = Result<(Option<ChunkReader>, ReadResult), Error>> + Send + 'static,
+    ) {
         let spec = self.spec.clone();
         self.running.spawn(async move {
             match work.await {
-                Ok(done) => Ok(done),
+                Ok((reader, answer)) => Ok(FinishedRead { table, reader, answer }),
                 Err(error) => Err(FailedRead {
+                    table,
                     explained_by: binlog_end_after(&error, &spec).await,
                     error: Box::new(error),
                 }),

@@ -4,6 +4,7 @@
 //! each heartbeat. It makes no decisions: the interleaver owns the order and the state of each chunk, and `chunk_tasks` owns the
 //! connections that read them. It ends only with an error; `source_flow` stops it by dropping it.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -96,6 +97,7 @@ pub struct InterleaveArgs {
 pub async fn run(args: InterleaveArgs) -> Result<Infallible, FlowError> {
     let stage = InterleaveStage {
         args,
+        pending: VecDeque::new(),
         is_over: false,
         lookup: None,
         awaits_lookup: false,
@@ -110,6 +112,8 @@ pub async fn run(args: InterleaveArgs) -> Result<Infallible, FlowError> {
 
 struct InterleaveStage {
     args: InterleaveArgs,
+    /// The rest of the last batch of events, while a scan holds the stream.
+    pending: VecDeque<ReaderEvent>,
     /// The stream ended with a schema change or a change of scope. Only heartbeats follow until the sink resumes the stream or
     /// subscribes again.
     is_over: bool,
@@ -138,11 +142,15 @@ impl InterleaveStage {
         self.follow_scope(true);
         loop {
             let waits = self.awaits_lookup && self.may_change_scope();
-            let takes_events = !self.is_over && !waits;
+            let takes_events = !self.is_over && !waits && !self.holds_stream();
+            let takes_pieces = !self.args.held.is_full();
             tokio::select! {
-                events = self.args.events.recv(), if takes_events => {
-                    let events = events.ok_or(FlowError::Ended("the binlog was read"))?;
-                    for mut event in events.into_item() {
+                refilled = refill(&mut self.pending, &mut self.args.events), if takes_events => {
+                    refilled?;
+                    while !self.is_over
+                        && !self.holds_stream()
+                        && let Some(mut event) = self.pending.pop_front()
+                    {
                         self.inspect(&mut event).await?;
                         self.args.interleaver.push(event, &mut items).await?;
                         if let Some(part) = self.args.interleaver.take_looped_back() {
@@ -158,17 +166,14 @@ impl InterleaveStage {
                         if !items.is_empty() {
                             self.emit(&mut items).await?;
                         }
-                        if self.is_over {
-                            break;
-                        }
-                        if self.args.interleaver.is_at_boundary() && answers.has_changed().unwrap_or(false) {
+                        if !self.is_over && self.args.interleaver.is_at_boundary() && answers.has_changed().unwrap_or(false) {
                             answers.mark_unchanged();
                             Box::pin(self.take_answers(&mut items)).await?;
                         }
                     }
                     self.publish_prepared();
                 }
-                done = self.args.tasks.next(), if !self.is_over && !self.args.tasks.is_idle() => {
+                done = self.args.tasks.next(self.args.interleaver.copy(), takes_pieces), if !self.is_over && !self.args.tasks.is_idle() => {
                     if let Some((table, outcome)) = done? {
                         self.args.interleaver.accept_read_outcome(table, outcome);
                     }
@@ -195,6 +200,10 @@ impl InterleaveStage {
         }
     }
 
+    fn holds_stream(&self) -> bool {
+        self.args.interleaver.is_at_boundary() && self.args.interleaver.copy().holds_stream()
+    }
+
     async fn inspect(&mut self, event: &mut ReaderEvent) -> Result<(), Error> {
         let is_idle = matches!(event, ReaderEvent::Position { position } if position == self.args.interleaver.position());
         self.is_idle = Some(is_idle && self.is_idle != Some(false));
@@ -206,7 +215,7 @@ impl InterleaveStage {
 
     /// Fails if the stream has missed transactions. The next stream diagnoses the cause.
     fn check_gap(&mut self) -> Result<(), Error> {
-        let is_idle = self.is_idle.take() == Some(true);
+        let is_idle = self.is_idle.take() == Some(true) && !self.holds_stream();
         let executed = &self.args.heartbeats.borrow().executed;
         let read = self.args.interleaver.processed().gtids();
         match self.gap.observe(executed, read, is_idle).filter(|_| !self.is_over) {
@@ -309,7 +318,9 @@ impl InterleaveStage {
     }
 
     fn may_change_scope(&self) -> bool {
-        self.args.interleaver.is_at_boundary() && self.args.unfinished.is_subset_of(self.args.interleaver.processed().gtids())
+        self.args.interleaver.is_at_boundary()
+            && !self.holds_stream()
+            && self.args.unfinished.is_subset_of(self.args.interleaver.processed().gtids())
     }
 
     fn end(&mut self) {
@@ -439,6 +450,15 @@ impl InterleaveStage {
             prepared.send_replace(interleaver.waiting());
         }
     }
+}
+
+/// Waits until `pending` has events. Cancel-safe.
+async fn refill(pending: &mut VecDeque<ReaderEvent>, events: &mut ByteReceiver<Vec<ReaderEvent>>) -> Result<(), FlowError> {
+    if pending.is_empty() {
+        let batch = events.recv().await.ok_or(FlowError::Ended("the binlog was read"))?;
+        *pending = batch.into_item().into();
+    }
+    Ok(())
 }
 
 /// Waits for the lookup to finish, or forever if none is running. Cancel-safe.

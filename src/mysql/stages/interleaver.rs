@@ -28,7 +28,6 @@ use crate::mysql::error_fix::RESYNC;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::mysql::source::chunks::key_oracle::KeyOracle;
-use crate::mysql::stages::chunk_errors;
 
 #[derive(Debug)]
 struct OpenTxn {
@@ -231,6 +230,7 @@ impl Interleaver {
                 if self.txn.is_some() {
                     return Err(out_of_order("the beginning of a transaction inside another transaction"));
                 }
+                self.copy.begin(&gtid);
                 self.txn = Some(OpenTxn {
                     gtid,
                     commit_us,
@@ -333,7 +333,6 @@ impl Interleaver {
             }
             self.divert(txn.gtid.clone(), std::mem::take(&mut txn.pending));
         }
-        self.copy.commit(&position);
         txn.gtid.end_at(&position);
         self.position = position;
         // Use the stored GTID of the prepared transaction, because it already includes the padding that keeps the position's
@@ -395,13 +394,10 @@ impl Interleaver {
     }
 
     /// Emits a reset for each table whose copy was restarted. The resets are sent before the open transaction. That transaction's
-    /// changes are dropped if the target empties the table.
+    /// changes are dropped if the target empties the table. If parts of it were sent already, the sink discards them, and
+    /// subscribes again after the reset.
     fn reset_restarted(&mut self, changes: &mut Vec<Change>, out: &mut Vec<Item>) -> Result<(), FlowError> {
         for table in self.copy.take_restarted() {
-            if open_txn(&mut self.txn)?.is_begun {
-                let table = self.copy.table(table).expect("its copy was restarted").schema().name.clone();
-                return Err(self.cascade_error(&RouteError::Cascade { table }).into());
-            }
             if !self
                 .copy
                 .table(table)
@@ -464,13 +460,8 @@ impl Interleaver {
         Error::NotReplicable {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
-            expected:
-                "no cascade that passes through a foreign key cycle or changes a primary key while the table is being copied"
-                    .into(),
-            fix: Fix::with_remedy(
-                "if this recurs, pause the writes that cause cascading changes",
-                Remedy::Resync,
-            ),
+            expected: "child tables that are copied after their parent".into(),
+            fix: Fix::with_remedy("resynchronize the parent and its child tables together", Remedy::Resync),
         }
     }
 
@@ -487,21 +478,20 @@ impl Interleaver {
         match outcome {
             ReadOutcome::Rows(read) => self.copy.put_rows(id, read),
             ReadOutcome::TooLarge => self.copy.mark_unusable(id, DiscardReason::TooLarge),
-            ReadOutcome::Discarded => self.copy.discard(id),
+            ReadOutcome::Discarded => self.copy.mark_unusable(id, DiscardReason::Interrupted),
+            ReadOutcome::View(view) => self.copy.table_mut(id).map_or((), |table| table.put_view(view)),
+            ReadOutcome::Piece(piece) => self.copy.table_mut(id).map_or((), |table| table.put_piece(piece)),
         }
     }
 
     /// Closes the chunks that are due: complete ones are appended to `out`, and invalid ones are discarded and read again later.
     ///
     /// # Errors
-    /// A row does not match its table, or a table's chunk was discarded and retrying is pointless.
+    /// A row does not match its table.
     pub fn end_chunks(&mut self, out: &mut Vec<Item>) -> Result<(), Error> {
+        self.copy.discard_unusable();
         if self.is_at_boundary() {
             out.extend(self.copy.close(&self.position).map_err(bad_row)?);
-        }
-        for (id, reason) in self.copy.discard_unusable() {
-            let table = self.copy.table(id).expect("a chunk of it was open");
-            chunk_errors::check(table, reason)?;
         }
         Ok(())
     }

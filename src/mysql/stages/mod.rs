@@ -6,7 +6,6 @@
 //! ```
 
 pub(crate) mod change_reader;
-mod chunk_errors;
 pub mod chunk_tasks;
 pub(crate) mod ddl_item;
 pub(crate) mod ddl_resolution;

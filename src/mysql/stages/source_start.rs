@@ -469,7 +469,8 @@ async fn check_form(session: &mut Session, spec: &JobSpec, progress: &Progress, 
 
 /// Checks that the server has executed every transaction that the target has applied.
 async fn check_history(session: &mut Session, progress: &Progress, form: PositionForm, may_fail_over: bool) -> Result<(), Error> {
-    let is_same_server = progress.source_uuid == session.server_uuid();
+    // A copy that ignores the binary log has no position whose history could differ.
+    let is_same_server = progress.source_uuid == session.server_uuid() || session.ignores_binlog();
     let has_fingerprint = progress.fingerprint.iter().next().is_some();
     // MariaDB's GTIDs do not identify a server, because unrelated servers often have the same domain and server ID.
     let is_anonymous = progress.executed.gtids().is_empty() || (form == PositionForm::Domains && !has_fingerprint);

@@ -44,6 +44,8 @@ const RANGE_ROWS_MIN: u64 = 250;
 const RANGES_PER_BATCH: u64 = 16;
 /// Concurrent requests for single ranges and rows, because the link may have a high latency.
 const CONCURRENT_REQUESTS: usize = 4;
+/// Tables that `peer copy` compares at once. Other comparisons take one at a time, because the servers are in use.
+const CONCURRENT_TABLES: usize = 4;
 /// Rows per small part when a differing range is divided.
 const PART_ROWS: u64 = 250;
 /// Number of rows per intermediate part. A differing range is first divided into parts of this size. Only a few parts at a time
@@ -95,6 +97,9 @@ pub(crate) type GetApplied = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 /// that copy.
 pub(crate) type IsRecopied = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
+/// Returns whether the comparison must wait for a table's copy.
+pub(crate) type AwaitsCopy = Arc<dyn Fn(&TableName) -> bool + Send + Sync>;
+
 #[derive(Clone)]
 pub(crate) struct VerifyArgs {
     /// The tables, in report order. Tables that the report marks as done or excluded are skipped.
@@ -104,6 +109,8 @@ pub(crate) struct VerifyArgs {
     pub query_source: QuerySource,
     pub applied: GetApplied,
     pub is_copied_again: IsRecopied,
+    /// `None` unless the comparison runs during the copy.
+    pub awaits_copy: Option<AwaitsCopy>,
     /// The results so far, and the position at which to resume.
     pub report: watch::Sender<VerifyReport>,
 }
@@ -113,42 +120,49 @@ pub(crate) struct VerifyArgs {
 /// # Errors
 /// A database or the source's peer does not respond, or the job has ended. The report shows how far the comparison got.
 pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
-    for at in 0..args.tables.len() {
-        let result = args.report.borrow().tables[at].clone();
-        if result.is_done || result.left_out.is_some() {
-            continue;
+    let at_once = if args.awaits_copy.is_some() { CONCURRENT_TABLES } else { 1 };
+    let tables = stream::iter(0..args.tables.len()).map(Ok);
+    tables.try_for_each_concurrent(at_once, |at| compare_table(&args, at)).await
+}
+
+async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
+    let result = args.report.borrow().tables[at].clone();
+    if result.is_done || result.left_out.is_some() {
+        return Ok(());
+    }
+    while args.awaits_copy.as_ref().is_some_and(|awaits| awaits(&args.tables[at].name)) {
+        sleep(APPLIED_INTERVAL).await;
+    }
+    let mut comparison = TableComparison::open(args, at).await?;
+    match comparison.run(result.cursor).await {
+        Ok(()) => {
+            comparison.update_result(|result| (result.is_done, result.cursor) = (true, None));
+            args.digesters.release(comparison.target);
         }
-        let mut comparison = TableComparison::open(&args, at).await?;
-        match comparison.run(result.cursor).await {
-            Ok(()) => {
-                comparison.update_result(|result| (result.is_done, result.cursor) = (true, None));
-                args.digesters.release(comparison.target);
-            }
-            // Discard the earlier findings, because the table is being copied again and its rows are being replaced.
-            Err(_) if comparison.is_copied_again => comparison.update_result(|result| {
-                *result = TableResult {
-                    source: std::mem::take(&mut result.source),
-                    target: std::mem::take(&mut result.target),
-                    left_out: Some("the table was copied again during the comparison".into()),
-                    ..TableResult::default()
-                };
-            }),
-            // The other tables can still be compared.
-            Err(error) if error.disposition() == Disposition::Fatal => {
-                let failure = match error.database_error().and_then(Error::server_code) {
-                    Some(code) if DEFINITION_GONE.contains(&code) => {
-                        redactable!(
-                            "the table was altered or dropped during the comparison; verify it again \
+        // Discard the earlier findings, because the table is being copied again and its rows are being replaced.
+        Err(_) if comparison.is_copied_again => comparison.update_result(|result| {
+            *result = TableResult {
+                source: std::mem::take(&mut result.source),
+                target: std::mem::take(&mut result.target),
+                left_out: Some("the table was copied again during the comparison".into()),
+                ..TableResult::default()
+            };
+        }),
+        // The other tables can still be compared.
+        Err(error) if error.disposition() == Disposition::Fatal => {
+            let failure = match error.database_error().and_then(Error::server_code) {
+                Some(code) if DEFINITION_GONE.contains(&code) => {
+                    redactable!(
+                        "the table was altered or dropped during the comparison; verify it again \
                             ({})",
-                            error.message()
-                        )
-                    }
-                    _ => error.message(),
-                };
-                comparison.update_result(|result| result.failure = Some(failure));
-            }
-            Err(error) => return Err(error),
+                        error.message()
+                    )
+                }
+                _ => error.message(),
+            };
+            comparison.update_result(|result| result.failure = Some(failure));
         }
+        Err(error) => return Err(error),
     }
     Ok(())
 }

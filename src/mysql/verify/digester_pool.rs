@@ -15,6 +15,7 @@ use crate::core::table::schema::TableSchema;
 use crate::core::verify::request::{RowsRequest, RowsResponse};
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
+use crate::mysql::source::binlog::positions;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;
 use crate::mysql::verify::row_digest::RowDigester;
 
@@ -71,7 +72,8 @@ impl DigesterPool {
         rows: &RowsRequest,
     ) -> Result<RowsResponse, Error> {
         let mut lent = self.acquire(spec, table).await?;
-        let answer = lent.digester.answer(rows).await?;
+        let mut answer = lent.digester.answer(rows).await?;
+        answer.executed = positions::executed_in_every_form(lent.digester.session()).await?;
         self.release(lent);
         Ok(answer)
     }

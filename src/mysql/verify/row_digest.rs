@@ -14,13 +14,13 @@ use crate::core::row::change::{Key, Row};
 use crate::core::scope::projection::Projection;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::core::verify::outline::TableOutline;
-use crate::core::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse};
+use crate::core::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout};
 use crate::mysql::canonical::{encode_key, select_expression, select_written};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, modern_name};
-use crate::mysql::source::binlog::positions;
+use crate::mysql::session::Session;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};
 use crate::mysql::source::chunks::key_range;
 
@@ -33,8 +33,6 @@ const GROUPS_MAX: usize = 8000;
 const BUCKET_DIGITS: usize = 3;
 /// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not shown.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
-/// The server aborts a digest query after this time, long after its requester has given up.
-const TIME_MAX_MS: u32 = 240_000;
 
 #[derive(Debug)]
 pub(crate) struct RowDigester {
@@ -63,7 +61,7 @@ impl RowDigester {
         self.reader
     }
 
-    /// Answers a question about this side.
+    /// Answers a question about this side, without `RowsResponse::executed`.
     ///
     /// # Errors
     /// The connection failed, or the table is gone or has changed.
@@ -111,8 +109,11 @@ impl RowDigester {
             RowsRequest::KeyOrder => answer.key_order = self.key_order().await?,
             RowsRequest::TableNames | RowsRequest::Definitions => {}
         }
-        answer.executed = positions::executed_in_every_form(self.reader.session()).await?;
         Ok(answer)
+    }
+
+    pub(super) fn session(&mut self) -> &mut Session {
+        self.reader.session()
     }
 
     pub(super) fn flavor(&self) -> Flavor {
@@ -368,10 +369,12 @@ impl RowDigester {
     /// Runs a query, retrying whenever it has to yield to other users of the table. `select` is the query text after the `SELECT`
     /// keyword.
     async fn read(&mut self, select: String) -> Result<Vec<mysql_async::Row>, Error> {
-        let sql = self.flavor.time_limited(TIME_MAX_MS, &select);
+        let sql = self
+            .flavor
+            .time_limited(query_timeout(&self.table).as_millis() as u32, &select);
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            match self.reader.query(&self.table.name, sql.clone()).await {
+            match self.reader.query(&self.table, sql.clone()).await {
                 Ok(Some(rows)) => return Ok(rows),
                 Ok(None) if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}

@@ -185,6 +185,7 @@ impl<'a> Scratch<'a> {
         let name = self.scratch_table(&table.name, places);
         let mut definition = TableDefinition::clone(&table.definition);
         definition.make_plain(&unportable_columns(&table.definition, self.session.flavor().server()));
+        definition.omit_sequence_defaults();
         definition.map_parents(|parent| Some(self.scratch_table(parent, places)));
         let keys = definition.foreign_keys.iter_mut().map(|key| &mut key.name);
         for name in keys.chain(definition.checks.iter_mut().map(|check| &mut check.name)) {

@@ -125,7 +125,8 @@ impl RowEvents {
         let wanted = &schema.columns;
         let ordinal = |column: &Column| wanted.iter().position(|other| is_same_name(&other.name, &column.name));
         let ordinals: Vec<Option<usize>> = found.iter().map(ordinal).collect();
-        if !ordinals.iter().flatten().copied().eq(0..wanted.len()) {
+        let is_compressed = schema.definition.columns.iter().any(|column| column.is_compressed);
+        if is_compressed || !ordinals.iter().flatten().copied().eq(0..wanted.len()) {
             return None;
         }
         let shared = found.iter().zip(&ordinals).filter(|(_, ordinal)| ordinal.is_some());

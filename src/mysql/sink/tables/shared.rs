@@ -5,6 +5,10 @@
 //! `peer_meta.table_definition` and `shared_store`. Applications do not appear there, nor do jobs that use a different meta schema, so the
 //! job must declare them with `merge = true`.
 
+use std::collections::HashSet;
+
+use itertools::Itertools;
+
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::remedy::Remedy;
 use crate::core::redactable::redactable;
@@ -74,6 +78,19 @@ pub(crate) async fn others(
 ) -> Result<Vec<SharedTableWriter>, Error> {
     let siblings = tables.iter().filter(|other| other.name != table.name);
     writers_of(session, meta, job, siblings, table.target_name()).await
+}
+
+/// Returns those of a job's target tables that may have another writer. `targets` has one entry for each of the job's tables.
+pub(crate) async fn possibly_shared(owner: &mut Owner, targets: &[TableName]) -> Result<HashSet<TableName>, Error> {
+    let sql = format!(
+        "SELECT CAST({TARGET_NAME} AS BINARY) FROM {} WHERE job <> {}",
+        owner.meta().table("table_definition"),
+        quote::text(&owner.job().name.0)
+    );
+    let of_others = owner.control().rows::<String>(sql).await?;
+    let of_others = of_others.iter().map(|name| name.to_lowercase());
+    let writers = of_others.chain(targets.iter().map(fold_case)).counts();
+    Ok(targets.iter().filter(|name| writers[&fold_case(name)] > 1).cloned().collect())
 }
 
 /// Returns the source tables, from `tables` and from other jobs, that are replicated into this target table.

@@ -1,12 +1,14 @@
 //! Detects that another session is waiting for a table that one of our long reads holds, and kills that read.
 //!
-//! Used by `chunk_reader`. A SELECT holds its table's metadata lock until it ends. An ALTER, RENAME, LOCK TABLES or FLUSH
+//! Used by `chunk_reader` and `scan`. A SELECT holds its table's metadata lock until it ends. An ALTER, RENAME, LOCK TABLES or FLUSH
 //! statement waits for that lock, and every later statement on the table queues behind the waiting statement. Not every account
 //! can see waiting sessions, so a second session probes the table with a query that reads no rows. If the probe is blocked, so
 //! are the application's sessions.
 
 use std::time::Duration;
 
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
 use crate::core::job::spec::DatabaseSpec;
@@ -23,6 +25,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for a probe, which reads no rows. It is far above a round trip, so that a loaded server is not mistaken for a
 /// blocked table (guess).
 const PROBE_MS: u32 = 150;
+/// Number of probes that a `Watchdog` sends at once. A peer that stalls for a second just when they end loses its read.
+const PROBES_PER_BATCH: u32 = 1000;
+
 /// Detects sessions that wait for a table, using a second connection that is opened on the first slow read.
 #[derive(Debug)]
 pub(crate) struct BlockingMonitor {
@@ -70,12 +75,71 @@ impl BlockingMonitor {
     }
 }
 
+/// Protects the table from a read that may wait for this peer indefinitely, even if this peer is frozen or unreachable.
+///
+/// The server runs the probes by itself, as a batch of statements, in a session that holds a user lock. A blocked probe aborts the
+/// batch. Unless this peer responds within a second, the server then closes that session. A second session waits for the user
+/// lock, and kills the read.
+#[derive(Debug)]
+pub(crate) struct Watchdog {
+    probing: Session,
+    _killing: Session,
+}
+
+impl Watchdog {
+    /// Watches the connection `reading`. `await_blocked` must be called within a second.
+    pub(crate) async fn arm(mut probing: Session, mut killing: Session, reading: u32) -> Result<Self, Error> {
+        let unlimited = probing
+            .flavor()
+            .session_settings(&["max_execution_time = 0", "max_statement_time = 0"]);
+        let lock = format!("'peer_scan_{reading}'");
+        let sql = format!("DO GET_LOCK({lock}, 0); SET SESSION wait_timeout = 1");
+        probing.execute(sql).await?;
+        // Only the result of the first statement is awaited.
+        let sql = format!("{unlimited}; DO GET_LOCK({lock}, 365 * 24 * 3600); KILL {reading}");
+        let arming = async |conn: &mut Conn| conn.query_iter(sql).await.map(drop);
+        killing.with_timeout(killing.call_limit(), "GET_LOCK", arming).await?;
+        Ok(Self {
+            probing,
+            _killing: killing,
+        })
+    }
+
+    /// The connection to kill when the read has ended.
+    pub(crate) fn connection_id(&self) -> u32 {
+        self.probing.connection_id()
+    }
+
+    /// Waits until another session is blocked on `table`.
+    ///
+    /// # Errors
+    /// The connection failed, so the server has killed the read.
+    pub(crate) async fn await_blocked(&mut self, table: &TableName) -> Result<(), Error> {
+        let step = format!("DO SLEEP({}); {}", PROBE_INTERVAL.as_secs_f32(), probe(&self.probing, table));
+        let batch = vec![step; PROBES_PER_BATCH as usize].join("; ");
+        loop {
+            let probing = async |conn: &mut Conn| conn.query_drop(&batch).await;
+            match self
+                .probing
+                .scan(4 * PROBES_PER_BATCH * PROBE_INTERVAL, "a probe", probing)
+                .await
+            {
+                Err(error) if error.is_connection_gone() => return Err(error),
+                Err(_) if !is_free(&mut self.probing, table).await? => return Ok(()),
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+}
+
+fn probe(session: &Session, table: &TableName) -> String {
+    let rest = format!("1 FROM {} LIMIT 0", quote::table(table));
+    session.flavor().time_limited(PROBE_MS, &rest)
+}
+
 /// Returns whether no session is waiting for the table.
 async fn is_free(session: &mut Session, table: &TableName) -> Result<bool, Error> {
-    let sql = session
-        .flavor()
-        .time_limited(PROBE_MS, &format!("1 FROM {} LIMIT 0", quote::table(table)));
-    match session.execute(sql).await {
+    match session.execute(probe(session, table)).await {
         Err(error) if error.is_lock_conflict() || error.server_code().is_some_and(|code| TIME_LIMIT_EXCEEDED.contains(&code)) => {
             Ok(false)
         }

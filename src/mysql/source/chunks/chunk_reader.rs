@@ -1,4 +1,4 @@
-//! Reads ranges of tables on a connection of its own (docs/algorithms/copy.md steps 2, 4, 5, 6, 13).
+//! Reads ranges of tables on a connection of its own (docs/algorithms/copy.md steps 2, 4, 5, 6).
 //!
 //! `mysql::stages::chunk_tasks` drives it one step at a time: the interleaver decides when a chunk is opened, and this module only
 //! reads. Rows are returned as canonical bytes. A failed query always results in an error or a discarded chunk, and is never
@@ -11,38 +11,27 @@ use mysql_async::{Conn, ServerError};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::core::copy::table_copy::ReadRows;
+use crate::core::copy::table_copy::{ReadRows, ScanPiece, ScanView};
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::{DatabaseSpec, ThreadLimit};
 use crate::core::redactable::redactable;
 use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Key, Row};
 use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::table::schema::{RowKey, TableName, TableSchema};
-use crate::mysql::activity::{self, Process};
+use crate::core::table::schema::{RowKey, TableSchema};
+use crate::core::verify::request::query_timeout;
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::{NOT_COMPUTABLE, RESYNC};
-use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
-use crate::mysql::source::chunks::blocking_monitor::{self, BlockingMonitor};
+use crate::mysql::source::chunks::blocking_monitor::BlockingMonitor;
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::session;
-use crate::mysql::storage_engine::non_innodb_engine;
 
-/// Timeout for reading one range. It is an estimate for the worst case, which is the first chunk of a table with wide rows on
-/// slow disks.
-const READ_TIMEOUT: Duration = Duration::from_secs(600);
-/// Timeout for `LOCK TABLES … READ`. All writers of the table queue behind it, so it is chosen to be too short for users to
-/// notice.
-const LOCK_WAIT: Duration = Duration::from_millis(300);
-/// Time from requesting the `LOCK TABLES` lock until the server releases it automatically, in milliseconds. This protects writers
-/// if this peer freezes. Only two short statements run under the lock.
-const LOCK_MS: u32 = 700;
 /// Maximum time for which DDL on a table may block the query that finds the last key of a chunk. After that, the source flow
 /// fails and is retried.
 const BOUND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,18 +42,11 @@ const YIELD_DELAY: Duration = Duration::from_millis(200);
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of consecutive reads that may lose their connection. If one more does, the source flow fails and is retried.
 const LOST_MAX: u32 = 3;
-/// Opens a consistent snapshot of all tables, without a lock.
-const BEGIN_VIEW: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
-/// Makes the server close the session if it is idle for a second while holding a table lock. This frees the table if this peer is
-/// frozen or unreachable.
-const HOLDING: &str = "SET SESSION wait_timeout = 1";
-/// Restores the default timeout once the session no longer holds a table lock.
-const RELEASED: &str = "SET SESSION wait_timeout = DEFAULT";
 /// Server error: the table's definition changed after the snapshot was opened, so the table cannot be read in that snapshot.
 const DEFINITION_CHANGED: u16 = 1412;
 
 /// A range of a table: keys above `low`, up to `high`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
     /// `None` if the range begins with the first row.
     pub low: Option<Key>,
@@ -76,6 +58,10 @@ pub struct KeyRange {
 pub enum ReadOutcome {
     /// The rows that were read, and the binlog position right after the read (the high mark).
     Rows(ReadRows),
+    /// A scan has begun.
+    View(ScanView),
+    /// The next rows of a scan.
+    Piece(ScanPiece),
     /// The rows exceed the byte limit, or the read was aborted. The caller should request fewer rows.
     TooLarge,
     /// The table's definition changed or another session needed the table, so the chunk must be read again.
@@ -87,7 +73,7 @@ pub enum Selected {
     Rows(Vec<Row>),
     /// The rows exceed the byte limit. The reader has reconnected to discard the rest of the result.
     TooLarge,
-    /// The definition changed, or the read lost a lock conflict. The read view is closed.
+    /// The definition changed, or the read lost a lock conflict.
     Discarded,
     /// The read was aborted, either because other sessions were waiting for the table or because this peer was too slow for the
     /// server. The connection was replaced.
@@ -171,9 +157,29 @@ impl ChunkReader {
         table: &TableSchema,
         low: Option<&Key>,
         high: Option<&Key>,
-        mut rows: u64,
+        rows: u64,
     ) -> Result<Option<Key>, Error> {
         let Some(key) = &table.key else { return Ok(None) };
+        let mut condition = key_range::search_condition(table, key, low, high)?;
+        let mut bound = None;
+        // An index cannot supply the order of columns that it sorts in opposite directions, so each run of columns is searched
+        // within the values that were found for the runs before it. Any key in the range is a correct bound.
+        for run in key_range::runs(table, key) {
+            let order = key_range::columns(table, key)[run.clone()].join(", ");
+            let Some(found) = self
+                .nth_key(table, key, &format!("{condition} ORDER BY {order}"), rows)
+                .await?
+            else {
+                break;
+            };
+            condition = format!("{condition} AND {}", key_range::equalities(table, key, &found, run)?);
+            bound = Some(found);
+        }
+        Ok(bound)
+    }
+
+    /// Returns the key of the `rows`-th row. `selection` is the text after WHERE.
+    async fn nth_key(&mut self, table: &TableSchema, key: &RowKey, selection: &str, mut rows: u64) -> Result<Option<Key>, Error> {
         let deadline = Instant::now() + BOUND_TIMEOUT;
         let flavor = self.session.flavor();
         let values = loop {
@@ -182,18 +188,13 @@ impl ChunkReader {
                 .iter()
                 .map(|at| canonical::select_expression(&table.columns[*at], flavor));
             let sql = format!(
-                "SELECT {} FROM {} WHERE {} ORDER BY {} LIMIT {}, 1",
+                "SELECT {} FROM {} WHERE {selection} LIMIT {}, 1",
                 list.collect::<Vec<_>>().join(", "),
                 force_index(table, key),
-                key_range::condition(table, key, low, high)?,
-                key_range::columns(table, key).join(", "),
                 rows.saturating_sub(1)
             );
             let finding = async |conn: &mut Conn| conn.exec_first::<mysql_async::Row, _, _>(sql, ()).await;
-            match self
-                .run_yielding(&table.name, "the search for the end of a chunk", finding)
-                .await
-            {
+            match self.run_yielding(table, "the search for the end of a chunk", finding).await {
                 Ok(Some(row)) => break row.map(mysql_async::Row::unwrap),
                 Ok(None) if Instant::now() >= deadline => {
                     return Err(Error::timed_out(
@@ -228,7 +229,7 @@ impl ChunkReader {
     /// # Errors
     /// The query failed, or one of its expressions exceeded `max_allowed_packet`. The server only warns about that, and continues
     /// with NULL, which would make different rows look equal.
-    pub async fn query(&mut self, table: &TableName, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
+    pub async fn query(&mut self, table: &TableSchema, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
         const RESULT_TOO_LARGE: u16 = 1301;
         let asking = async |conn: &mut Conn| {
             let rows = conn.exec(sql, ()).await?;
@@ -258,169 +259,30 @@ impl ChunkReader {
     /// # Errors
     /// The connection failed, or the rows do not match the table. A changed definition is not an error; it returns `Discarded`.
     pub async fn read(&mut self, table: &TableSchema, range: &KeyRange, bytes_max: u64) -> Result<ReadOutcome, Error> {
-        let Some(key) = &table.key else {
-            return self.read_keyless(table, bytes_max, false).await;
-        };
-        if non_innodb_engine(&mut self.session, &table.name).await?.is_some() {
-            self.await_logged_inserts(table).await?;
-        }
+        await_logged_inserts(&mut self.session, table).await?;
         let began = Instant::now();
-        let rows = match self.select_range(table, key, range, bytes_max).await? {
+        let rows = match self.select_range(table, range, bytes_max).await? {
             Selected::Rows(rows) => rows,
             // Treat an aborted read as too large, because a smaller chunk takes less time.
             Selected::TooLarge | Selected::Ended => return Ok(ReadOutcome::TooLarge),
             Selected::Discarded => return Ok(ReadOutcome::Discarded),
         };
-        let high_mark = self.high_mark().await?;
         Ok(ReadOutcome::Rows(ReadRows {
             rows,
-            high_mark,
-            is_locked: false,
+            high_mark: self.high_mark().await?,
             took: began.elapsed(),
-            next_number: match range.high {
-                None => self.next_auto_increment(table).await?,
-                Some(_) => None,
-            },
+            next_number: next_auto_increment(&mut self.session, table, range).await?,
         }))
     }
 
-    /// Returns the table's next AUTO_INCREMENT value. The value is read after the high mark, so it also covers rows that the
-    /// stream merges into the chunk. Returns `None` if the table has no such column, or if the table is currently locked or being
-    /// altered.
-    async fn next_auto_increment(&mut self, table: &TableSchema) -> Result<Option<u64>, Error> {
-        if counter_column(table).is_none() {
-            return Ok(None);
-        }
-        match inspect::definition(&mut self.session, &table.name).await {
-            Ok(found) => Ok(found.and_then(|definition| definition.counter)),
-            Err(error) if error.is_connection_gone() => Err(error),
-            Err(_) => Ok(None),
-        }
-    }
-
-    /// Reads a whole keyless table (step 13 of the copy algorithm). The binlog position is recorded right after the snapshot is
-    /// opened. If `is_locked` is true, writers are locked out for that moment.
-    ///
-    /// # Errors
-    /// Same as `read`, or the server denies the lock. A lock wait that times out is not an error; it returns `Discarded`.
-    pub async fn read_keyless(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
-        if non_innodb_engine(&mut self.session, &table.name).await?.is_some() {
-            return self.read_without_view(table, bytes_max, is_locked).await;
-        }
-        let began = Instant::now();
-        let high_mark = if is_locked {
-            let Some(high_mark) = self.begin_locked_view(table).await? else {
-                return Ok(ReadOutcome::Discarded);
-            };
-            high_mark
-        } else {
-            self.begin_read_view().await?;
-            self.high_mark().await?
-        };
-        self.session.execute(HOLDING).await?;
-        let rows = match self
-            .select(table, whole_table(table, self.session.flavor())?, bytes_max)
-            .await?
-        {
-            Selected::Rows(rows) => rows,
-            Selected::TooLarge => return Ok(ReadOutcome::TooLarge),
-            Selected::Discarded | Selected::Ended => return Ok(ReadOutcome::Discarded),
-        };
-        match self.session.execute(format!("COMMIT; {RELEASED}")).await {
-            Ok(_) => {}
-            // On a busy machine, the server may have just ended the session. The rows have already been read, so only
-            // reconnect.
-            Err(error) if error.is_connection_gone() => self.reconnect().await?,
-            Err(error) => return Err(error),
-        }
-        Ok(ReadOutcome::Rows(ReadRows {
-            rows,
-            high_mark,
-            is_locked,
-            took: began.elapsed(),
-            next_number: self.next_auto_increment(table).await?,
-        }))
-    }
-
-    /// Reads a keyless table whose engine has no consistent reads. The high mark is taken after the rows are read. Without a
-    /// lock, the rows are valid only if the stream shows no change to the table before that mark. With a lock, the read must
-    /// finish before the lock expires, or it counts as unlocked.
-    async fn read_without_view(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
-        let began = Instant::now();
-        let lock = if is_locked {
-            let Some(lock) = self.block_writers(table).await? else {
-                return Ok(ReadOutcome::Discarded);
-            };
-            Some(lock)
-        } else {
-            self.await_logged_inserts(table).await?;
-            None
-        };
-        let rows = match self
-            .select(table, whole_table(table, self.session.flavor())?, bytes_max)
-            .await?
-        {
-            Selected::Rows(rows) => rows,
-            Selected::TooLarge => return Ok(ReadOutcome::TooLarge),
-            Selected::Discarded | Selected::Ended => return Ok(ReadOutcome::Discarded),
-        };
-        let (high_mark, is_locked) = match lock {
-            Some(lock) => {
-                let marked = self.begin_view_under_lock(lock.connection_id()).await?;
-                blocking_monitor::kill(&mut self.session, lock.connection_id()).await?;
-                self.end_read_view().await?;
-                marked
-            }
-            None => (self.high_mark().await?, false),
-        };
-        Ok(ReadOutcome::Rows(ReadRows {
-            rows,
-            high_mark,
-            is_locked,
-            took: began.elapsed(),
-            next_number: self.next_auto_increment(table).await?,
-        }))
-    }
-
-    /// Waits until logged MyISAM inserts are visible. The rows of a concurrent insert appear only when the statement releases its
-    /// table lock, which is shortly after its GTID is marked as executed. A request for a read lock waits for that release, even
-    /// if the request times out. Does nothing if the account may not lock the table.
-    async fn await_logged_inserts(&mut self, table: &TableSchema) -> Result<(), Error> {
-        let sql = format!("LOCK TABLES {} READ; UNLOCK TABLES", quote::table(&table.name));
-        match self.session.execute(sql).await {
-            Err(error) if error.is_lock_conflict() || error.is_missing_privilege() => Ok(()),
-            outcome => outcome.map(drop),
-        }
-    }
-
-    pub async fn begin_read_view(&mut self) -> Result<(), Error> {
-        self.session.execute(BEGIN_VIEW).await.map(drop)
-    }
-
-    /// Returns the rows in the range, as of the current snapshot.
+    /// Returns the replicated rows in the range.
     ///
     /// # Errors
     /// The connection failed or the rows do not match the table's definition.
-    pub async fn select_range(
-        &mut self,
-        table: &TableSchema,
-        key: &RowKey,
-        range: &KeyRange,
-        bytes_max: u64,
-    ) -> Result<Selected, Error> {
-        let rest = format!(
-            "FROM {} WHERE {} AND {} ORDER BY {}",
-            force_index(table, key),
-            key_range::condition(table, key, range.low.as_ref(), range.high.as_ref())?,
-            filter_sql(table)?,
-            key_range::columns(table, key).join(", ")
-        );
+    pub async fn select_range(&mut self, table: &TableSchema, range: &KeyRange, bytes_max: u64) -> Result<Selected, Error> {
+        let rest = rows_in_range(table, range, &filter_sql(table)?)?;
         self.select(table, canonical::select_rows(table, self.session.flavor(), &rest), bytes_max)
             .await
-    }
-
-    pub async fn end_read_view(&mut self) -> Result<(), Error> {
-        self.session.execute("COMMIT").await.map(drop)
     }
 
     /// Returns the high mark of a chunk, which is the current end of the binlog (step 6).
@@ -456,7 +318,7 @@ impl ChunkReader {
     /// Returns `Selected::Rows` without rows if all were visited, and `Selected::TooLarge` if `visit` returned false.
     async fn visit_rows(&mut self, table: &TableSchema, sql: String, visit: impl FnMut(Row) -> bool) -> Result<Selected, Error> {
         let reading = async |conn: &mut Conn| encode_rows(conn, table, sql, visit).await;
-        match self.run_yielding(&table.name, "a chunk", reading).await {
+        match self.run_yielding(table, "a chunk", reading).await {
             Ok(Some(Ok(true))) => Ok(Selected::Rows(Vec::new())),
             Ok(Some(Ok(false))) => {
                 // The rest of the result is still on its way: dropping the connection is cheaper than reading it.
@@ -465,10 +327,7 @@ impl ChunkReader {
             }
             Ok(Some(Err(error))) => Err(Error::bad_row(&table.name, error)),
             Ok(None) => Ok(Selected::Ended),
-            Err(error) if error.server_code() == Some(DEFINITION_CHANGED) || error.is_lock_conflict() => {
-                self.session.execute(format!("ROLLBACK; {RELEASED}")).await?;
-                Ok(Selected::Discarded)
-            }
+            Err(error) if error.server_code() == Some(DEFINITION_CHANGED) || error.is_lock_conflict() => Ok(Selected::Discarded),
             Err(error) => Err(explain_generated(table, error)),
         }
     }
@@ -477,15 +336,15 @@ impl ChunkReader {
     /// for the table, or if the server closed the connection because this peer was too slow. In both cases the reader reconnects.
     async fn run_yielding<T>(
         &mut self,
-        table: &TableName,
+        table: &TableSchema,
         operation: &'static str,
         work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
     ) -> Result<Option<T>, Error> {
         let connection = self.session.connection_id();
         let outcome = tokio::select! {
             biased;
-            outcome = self.session.with_timeout(READ_TIMEOUT, operation, work) => outcome.map(Some),
-            ended = self.blocking_monitor.kill_if_blocking(table, connection) => ended.map(|()| None),
+            outcome = self.session.with_timeout(2 * query_timeout(table), operation, work) => outcome.map(Some),
+            ended = self.blocking_monitor.kill_if_blocking(&table.name, connection) => ended.map(|()| None),
         };
         let has_ended = self.blocking_monitor.take_killed();
         match outcome {
@@ -507,86 +366,48 @@ impl ChunkReader {
 
     async fn reconnect(&mut self) -> Result<(), Error> {
         let session = connect(&self.spec).await?;
-        self.check_same_server(&session)?;
+        // The address may now point to a different server.
+        session::check_server(session.address(), session.server_uuid(), self.session.server_uuid())?;
         self.session = session;
         Ok(())
     }
+}
 
-    /// Checks that a new session reached the same server, because the address may now point to a different one.
-    fn check_same_server(&self, session: &Session) -> Result<(), Error> {
-        session::check_server(session.address(), session.server_uuid(), self.session.server_uuid())
+/// Returns the table's next AUTO_INCREMENT value. Call it after the high mark is taken, so that it also covers rows that the
+/// stream merges into the chunk. Returns `None` if rows follow the range, if the table has no such column, or if the table is
+/// currently locked or being altered.
+pub(super) async fn next_auto_increment(
+    session: &mut Session,
+    table: &TableSchema,
+    range: &KeyRange,
+) -> Result<Option<u64>, Error> {
+    if range.high.is_some() || counter_column(table).is_none() {
+        return Ok(None);
     }
-
-    /// Opens a consistent snapshot while the table's writers are locked out, and returns the snapshot's binlog position. `None`
-    /// if the writers did not release the table in time, or if the lock may have ended before the snapshot was open.
-    ///
-    /// A second session takes the lock, sleeps on the server and then unlocks the table, so a frozen peer blocks nobody. If that
-    /// session is still sleeping after the snapshot was opened, it still holds the lock, and nothing can have been written in
-    /// between.
-    async fn begin_locked_view(&mut self, table: &TableSchema) -> Result<Option<BinlogPosition>, Error> {
-        let Some(lock) = self.block_writers(table).await? else {
-            return Ok(None);
-        };
-        let (high_mark, is_locked) = self.begin_view_under_lock(lock.connection_id()).await?;
-        blocking_monitor::kill(&mut self.session, lock.connection_id()).await?;
-        if is_locked {
-            return Ok(Some(high_mark));
-        }
-        self.end_read_view().await.map(|()| None)
+    match inspect::definition(session, &table.name).await {
+        Ok(found) => Ok(found.and_then(|definition| definition.counter)),
+        Err(error) if error.is_connection_gone() => Err(error),
+        Err(_) => Ok(None),
     }
+}
 
-    /// Returns a session that holds a read lock on the table and sleeps until `LOCK_MS` have passed. `None` if the lock was not
-    /// granted in time.
-    async fn block_writers(&mut self, table: &TableSchema) -> Result<Option<Session>, Error> {
-        let mut lock = session::connect(&self.spec).await?;
-        self.check_same_server(&lock)?;
-        lock.set(&["max_execution_time = 0", "max_statement_time = 0", "@asked = SYSDATE(6)"])
-            .await?;
-        let connection = lock.connection_id();
-        let sql = format!(
-            "LOCK TABLES {} READ; \
-             SELECT SLEEP(GREATEST(0, {LOCK_MS} / 1000 - TIMESTAMPDIFF(MICROSECOND, @asked, SYSDATE(6)) / 1000000)); \
-             UNLOCK TABLES",
-            quote::table(&table.name)
-        );
-        match lock
-            .with_timeout(LOCK_WAIT, "LOCK TABLES", async |conn| conn.query_iter(sql).await.map(drop))
-            .await
-        {
-            Ok(()) => Ok(Some(lock)),
-            Err(Error::TimedOut { .. }) => blocking_monitor::kill(&mut self.session, connection).await.map(|()| None),
-            Err(error) if error.is_lock_conflict() => Ok(None),
-            Err(error) => Err(error),
-        }
+/// Waits until logged MyISAM inserts are visible. The rows of a concurrent insert appear only when the statement releases its
+/// table lock, which is shortly after its GTID is marked as executed. A request for a read lock waits for that release, even
+/// if the request times out. Does nothing for InnoDB, or if the account may not lock the table.
+pub(super) async fn await_logged_inserts(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    if table.definition.engine.is_none() {
+        return Ok(());
     }
-
-    /// Opens a consistent snapshot, then reads the current binlog position. Returns that position, and whether the locking
-    /// session was still sleeping afterwards. All statements are sent in one packet, so that writers are locked out for one round
-    /// trip instead of three.
-    async fn begin_view_under_lock(&mut self, sleeping: u32) -> Result<(BinlogPosition, bool), Error> {
-        let sql = format!("{BEGIN_VIEW}; {}; SHOW PROCESSLIST", self.session.flavor().binlog_status());
-        let asking = async |conn: &mut Conn| {
-            let mut answers = conn.query_iter(sql).await?;
-            answers.collect::<mysql_async::Row>().await?;
-            let end = answers.collect::<mysql_async::Row>().await?;
-            let shown = answers.collect::<Process>().await?;
-            Ok((end, shown))
-        };
-        let limit = self.session.call_limit();
-        let (mut end, shown) = self
-            .session
-            .with_timeout(limit, "opening a snapshot of a locked table", asking)
-            .await?;
-        let holds_lock = |process: &Process| process.id == u64::from(sleeping) && process.state == "User sleep";
-        // SHOW PROCESSLIST can omit sessions; see `activity::processes`.
-        let is_locked = shown.iter().any(holds_lock) || activity::processes(&mut self.session).await?.iter().any(holds_lock);
-        Ok((positions::parse_status(&self.session, end.pop())?, is_locked))
+    let sql = format!("LOCK TABLES {} READ; UNLOCK TABLES", quote::table(&table.name));
+    match session.execute(sql).await {
+        Err(error) if error.is_lock_conflict() || error.is_missing_privilege() => Ok(()),
+        outcome => outcome.map(drop),
     }
 }
 
 /// Explains an error that a virtual column raised while it was read. Adding such a column does not validate the existing rows.
 /// Skipping the value would not help, because a target also computes the column for each row that it inserts.
-fn explain_generated(table: &TableSchema, error: Error) -> Error {
+pub(super) fn explain_generated(table: &TableSchema, error: Error) -> Error {
     let generated = table.columns.iter().filter(|column| column.is_generated);
     let names: Vec<String> = generated.map(|column| quote::identifier(&column.name)).collect();
     if names.is_empty() || !error.server_code().is_some_and(|code| NOT_COMPUTABLE.contains(&code)) {
@@ -603,10 +424,18 @@ fn explain_generated(table: &TableSchema, error: Error) -> Error {
     }
 }
 
-/// The query for all replicated rows of the table.
-fn whole_table(table: &TableSchema, flavor: Flavor) -> Result<String, Error> {
-    let rest = format!("FROM {} WHERE {}", quote::table(&table.name), filter_sql(table)?);
-    Ok(canonical::select_rows(table, flavor, &rest))
+/// Returns the clauses from FROM onward that select the rows of a range that match `filter`, in key order. A table without a key
+/// has only one range.
+pub(super) fn rows_in_range(table: &TableSchema, range: &KeyRange, filter: &str) -> Result<String, Error> {
+    let Some(key) = &table.key else {
+        return Ok(format!("FROM {} WHERE {filter}", quote::table(&table.name)));
+    };
+    Ok(format!(
+        "FROM {} WHERE {} AND {filter} ORDER BY {}",
+        force_index(table, key),
+        key_range::condition(table, key, range.low.as_ref(), range.high.as_ref())?,
+        key_range::columns(table, key).join(", ")
+    ))
 }
 
 /// Streams and encodes the rows. Returns false as soon as `visit` does.
@@ -627,7 +456,7 @@ async fn encode_rows(
     Ok(Ok(true))
 }
 
-async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
+pub(super) async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
     let mut session = session::connect_for_rows(spec).await?;
     canonical::prepare(&mut session).await?;
     Ok(session)

@@ -1,13 +1,48 @@
 //! Ranges of keys as SQL, written so that the server reads them from the key's index.
 //!
 //! Used by `chunk_reader`. Ranges are written as `a > 1 OR (a = 1 AND b > 2)` instead of `(a, b) > (1, 2)`, because MySQL does
-//! not use an index for the latter.
+//! not use an index for the latter. Nor does it use one for an inequality of an ENUM or SET, so their values are listed instead.
+
+use std::ops::Range;
+
+use itertools::Itertools;
 
 use crate::core::row::change::Key;
 use crate::core::table::schema::{ColumnKind, RowKey, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::source::chunks::key_literal::literal;
+
+/// Maximum number of values that are listed for an ENUM or SET column. A longer list could exceed the memory of the range optimizer.
+const LISTED_MAX: u64 = 4096;
+
+/// A key column in a range.
+struct RangeColumn<'a> {
+    name: &'a str,
+    /// The values that the rows in question can have, for an ENUM or SET; `None` at an end that is unknown.
+    least: Option<u64>,
+    greatest: Option<u64>,
+}
+
+impl RangeColumn<'_> {
+    /// Returns the comparison with a literal. `operator` is one of `<`, `<=`, `>` and `>=`.
+    fn compare(&self, operator: &str, value: &str) -> String {
+        let listed = value.parse::<u64>().ok().and_then(|number| {
+            let (first, last) = if operator.starts_with('<') {
+                (self.least?, number)
+            } else {
+                (number, self.greatest?)
+            };
+            let is_listed = |other: &u64| *other != number || operator.ends_with('=');
+            (last.checked_sub(first)? < LISTED_MAX).then(|| (first..=last).filter(is_listed).join(", "))
+        });
+        match listed {
+            None => format!("{} {operator} {value}", self.name),
+            Some(values) if values.is_empty() => "FALSE".into(),
+            Some(values) => format!("{} IN ({values})", self.name),
+        }
+    }
+}
 
 /// The key's columns, quoted, in key order.
 pub fn columns(table: &TableSchema, key: &RowKey) -> Vec<String> {
@@ -56,14 +91,63 @@ pub fn literals(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<S
 /// # Errors
 /// A key does not match the table's definition.
 pub fn condition(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {
-    let columns = comparands(table, key);
+    range(table, key, low, high, false)
+}
+
+/// Like `condition`, for finding a bound in a range that may be most of the table. To stay on the index, it may omit rows with ENUM
+/// or SET values that `table` does not define, as a wider column on a target can have.
+pub(crate) fn search_condition(
+    table: &TableSchema,
+    key: &RowKey,
+    low: Option<&Key>,
+    high: Option<&Key>,
+) -> Result<String, Error> {
+    range(table, key, low, high, true)
+}
+
+/// Returns the condition that the key's columns at the positions `part` have these values.
+pub(crate) fn equalities(table: &TableSchema, key: &RowKey, values: &Key, part: Range<usize>) -> Result<String, Error> {
+    let pairs = comparands(table, key).into_iter().zip(literals(table, key, values)?);
+    let equal = pairs.map(|(column, value)| format!("{column} = {value}"));
+    Ok(equal.take(part.end).skip(part.start).join(" AND "))
+}
+
+/// Splits the positions of the key's columns into runs that the index sorts in one direction.
+pub(crate) fn runs(table: &TableSchema, key: &RowKey) -> Vec<Range<usize>> {
+    let parts = table.definition.index(&key.index).map_or(&[][..], |index| &index.parts);
+    let is_descending = |at: usize| parts.get(at).is_some_and(|part| part.is_descending);
+    let turns = (1..key.columns.len()).filter(|at| is_descending(*at) != is_descending(at - 1));
+    let ends = [0].into_iter().chain(turns).chain([key.columns.len()]);
+    ends.tuple_windows().map(|(start, end)| start..end).collect()
+}
+
+fn range(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Option<&Key>, is_search: bool) -> Result<String, Error> {
+    let names = comparands(table, key);
+    let lows = low.map(|low| literals(table, key, low)).transpose()?;
+    let highs = high.map(|high| literals(table, key, high)).transpose()?;
+    let pairs = lows.iter().flatten().zip(highs.iter().flatten());
+    let shared = pairs.take(names.len() - 1).take_while(|(low, high)| low == high).count();
+    let column = |at: usize| {
+        let defined = match &table.columns[key.columns[at]].kind {
+            ColumnKind::Enum { members } => Some(members.len() as u64),
+            ColumnKind::Set { members } => Some(u64::MAX >> (64 - members.len().clamp(1, 64))),
+            _ => None,
+        };
+        // The bounds limit only the first column in which they differ.
+        let limit = |values: &Option<Vec<String>>| values.as_ref().filter(|_| at == shared)?[at].parse().ok();
+        RangeColumn {
+            name: &names[at],
+            least: defined.map(|_| limit(&lows).unwrap_or(0)),
+            greatest: defined.and_then(|defined| limit(&highs).or(is_search.then_some(defined))),
+        }
+    };
+    let columns: Vec<RangeColumn<'_>> = (shared..names.len()).map(column).collect();
     let mut parts = Vec::new();
-    if let Some(low) = low {
-        parts.push(bound(&columns, &literals(table, key, low)?, ">", ">"));
+    if let Some(low) = low.filter(|_| shared > 0) {
+        parts.push(equalities(table, key, low, 0..shared)?);
     }
-    if let Some(high) = high {
-        parts.push(bound(&columns, &literals(table, key, high)?, "<", "<="));
-    }
+    parts.extend(lows.iter().map(|values| bound(&columns, &values[shared..], ">", ">")));
+    parts.extend(highs.iter().map(|values| bound(&columns, &values[shared..], "<", "<=")));
     Ok(if parts.is_empty() {
         "TRUE".into()
     } else {
@@ -73,15 +157,17 @@ pub fn condition(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Opt
 
 /// Expands a lexicographic comparison into AND and OR terms. `last` is the operator for the last column, and `inner` is the
 /// operator for all earlier columns.
-fn bound(columns: &[String], values: &[String], inner: &str, last: &str) -> String {
+fn bound(columns: &[RangeColumn<'_>], values: &[String], inner: &str, last: &str) -> String {
     let pairs = columns.iter().zip(values).rev();
     let mut sql = String::new();
     for (column, value) in pairs {
         sql = if sql.is_empty() {
-            format!("{column} {last} {value}")
+            column.compare(last, value)
         } else {
             // The first term is logically redundant, but lets the optimizer use a single index range.
-            format!("({column} {inner}= {value} AND ({column} {inner} {value} OR ({column} = {value} AND {sql})))")
+            let within = column.compare(&format!("{inner}="), value);
+            let beyond = column.compare(inner, value);
+            format!("({within} AND ({beyond} OR ({} = {value} AND {sql})))", column.name)
         };
     }
     sql
@@ -90,14 +176,44 @@ fn bound(columns: &[String], values: &[String], inner: &str, last: &str) -> Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::schema::TableDefinition;
+    use crate::core::table::schema::{TableName, parsed};
+
+    fn table(columns: &str) -> (TableSchema, RowKey) {
+        let table = TableSchema::defined(
+            TableName::new("s", "t"),
+            TableDefinition::clone(&parsed(&format!("CREATE TABLE `t` ({columns})"))),
+        );
+        let key = table.key.clone().unwrap();
+        (table, key)
+    }
+
+    fn key(first: u8, second: u8) -> Key {
+        Key(vec![vec![first], vec![second]])
+    }
 
     #[test]
     fn composite_boundary_expands_per_column() {
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        assert_eq!(bound(&names(&["`a`"]), &names(&["1"]), "<", "<="), "`a` <= 1");
+        let (table, index) = table("`a` tinyint NOT NULL, `b` tinyint NOT NULL, PRIMARY KEY (`a`,`b` DESC)");
         assert_eq!(
-            bound(&names(&["`a`", "`b`"]), &names(&["1", "2"]), ">", ">"),
+            condition(&table, &index, Some(&key(1, 2)), None).unwrap(),
             "(`a` >= 1 AND (`a` > 1 OR (`a` = 1 AND `b` > 2)))"
         );
+        assert_eq!(runs(&table, &index), [0..1, 1..2]);
+    }
+
+    #[test]
+    fn enum_values_are_listed_only_up_to_a_known_limit() {
+        let (table, index) = table("`e` enum('x','y','z') NOT NULL, `b` tinyint NOT NULL, PRIMARY KEY (`e`,`b`)");
+        let low = key(2, 5);
+        assert_eq!(
+            condition(&table, &index, Some(&low), Some(&key(2, 9))).unwrap(),
+            "`e` = 2 AND `b` > 5 AND `b` <= 9"
+        );
+        assert_eq!(
+            search_condition(&table, &index, Some(&low), None).unwrap(),
+            "(`e` IN (2, 3) AND (`e` IN (3) OR (`e` = 2 AND `b` > 5)))"
+        );
+        assert!(condition(&table, &index, Some(&low), None).unwrap().contains("`e` > 2"));
     }
 }

@@ -7,3 +7,4 @@ pub(crate) mod generated_values;
 pub(crate) mod key_literal;
 pub(crate) mod key_oracle;
 pub mod key_range;
+pub mod scan;

@@ -8,8 +8,11 @@ use itertools::Itertools;
 use regex::Regex;
 
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
+use crate::core::inventory::ItemName;
+use crate::core::sql::token::{Escapes, SqlToken, spanned};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::session::{Session, text_of};
 
@@ -32,6 +35,7 @@ const REMOVED_MODES: [&str; 11] = [
     "POSTGRESQL",
 ];
 
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ListedProgram {
     pub object: ServerObject,
     pub definer: String,
@@ -40,59 +44,67 @@ pub(crate) struct ListedProgram {
     pub body: String,
 }
 
+impl ListedProgram {
+    pub(crate) fn item(&self) -> ItemName {
+        ItemName::new(self.object.kind.into(), &self.object.scope, &self.object.name)
+    }
+}
+
 /// Lists the programs whose schema meets `condition`, such as `= 'shop'`, in the order in which they must be created.
 pub(crate) async fn list(session: &mut Session, condition: &str) -> Result<Vec<ListedProgram>, Error> {
-    let routines = |kind| {
-        format!(
-            "ROUTINE_SCHEMA, ROUTINE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', ROUTINE_DEFINITION FROM information_schema.ROUTINES \
-         WHERE ROUTINE_TYPE = '{kind}' AND ROUTINE_SCHEMA {condition}"
-        )
-    };
-    let queries = [
-        (ObjectKind::Function, routines("FUNCTION")),
-        (ObjectKind::Procedure, routines("PROCEDURE")),
-        (
-            ObjectKind::View,
-            format!(
-                "TABLE_SCHEMA, TABLE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', VIEW_DEFINITION FROM information_schema.VIEWS WHERE TABLE_SCHEMA {condition}"
-            ),
-        ),
-        (
-            ObjectKind::Event,
-            format!(
-                "EVENT_SCHEMA, EVENT_NAME, NULL, DEFINER, STATUS = 'ENABLED', EVENT_DEFINITION FROM information_schema.EVENTS WHERE EVENT_SCHEMA {condition}"
-            ),
-        ),
-        (
-            ObjectKind::Trigger,
-            format!(
-                "TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE, DEFINER, 1, NULL FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {condition} ORDER BY ACTION_ORDER"
-            ),
-        ),
-    ];
-    type Columns = (String, String, Option<String>, Option<String>, Option<bool>, Option<Vec<u8>>);
+    use ObjectKind::{Event, Function, Procedure, Trigger, View};
     let mut programs = Vec::new();
-    for (kind, query) in queries {
-        for (scope, name, table, definer, runs_as_definer, body) in session.rows::<Columns>(format!("SELECT {query}")).await? {
-            let table = table.map(|table| TableName::new(&scope, table));
-            programs.push(ListedProgram {
-                object: ServerObject {
-                    kind,
-                    scope,
-                    name,
-                    table,
-                },
-                definer: definer.unwrap_or_default(),
-                runs_as_definer: runs_as_definer != Some(false),
-                body: String::from_utf8_lossy(&body.unwrap_or_default()).into_owned(),
-            });
-        }
+    for kind in [Function, Procedure, View, Event, Trigger] {
+        programs.extend(list_kind(session, kind, condition, "IS NOT NULL").await?);
     }
     Ok(programs)
 }
 
+/// `schema` and `name` are conditions, as in `list`.
+async fn list_kind(session: &mut Session, kind: ObjectKind, schema: &str, name: &str) -> Result<Vec<ListedProgram>, Error> {
+    let query = match kind {
+        ObjectKind::User => return Ok(Vec::new()),
+        ObjectKind::Function | ObjectKind::Procedure => format!(
+            "ROUTINE_SCHEMA, ROUTINE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', ROUTINE_DEFINITION FROM information_schema.ROUTINES \
+             WHERE ROUTINE_TYPE = '{}' AND ROUTINE_SCHEMA {schema} AND ROUTINE_NAME {name}",
+            kind.to_string().to_uppercase()
+        ),
+        ObjectKind::View => format!(
+            "TABLE_SCHEMA, TABLE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', VIEW_DEFINITION FROM information_schema.VIEWS \
+             WHERE TABLE_SCHEMA {schema} AND TABLE_NAME {name}"
+        ),
+        ObjectKind::Event => format!(
+            "EVENT_SCHEMA, EVENT_NAME, NULL, DEFINER, STATUS = 'ENABLED', EVENT_DEFINITION FROM information_schema.EVENTS \
+             WHERE EVENT_SCHEMA {schema} AND EVENT_NAME {name}"
+        ),
+        ObjectKind::Trigger => format!(
+            "TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE, DEFINER, 1, NULL FROM information_schema.TRIGGERS \
+             WHERE EVENT_OBJECT_SCHEMA {schema} AND TRIGGER_NAME {name} ORDER BY ACTION_ORDER"
+        ),
+    };
+    type Columns = (String, String, Option<String>, Option<String>, Option<bool>, Option<Vec<u8>>);
+    let program = |(scope, name, table, definer, runs_as_definer, body): Columns| ListedProgram {
+        object: ServerObject {
+            kind,
+            table: table.map(|table| TableName::new(&scope, table)),
+            scope,
+            name,
+        },
+        definer: definer.unwrap_or_default(),
+        runs_as_definer: runs_as_definer != Some(false),
+        body: String::from_utf8_lossy(&body.unwrap_or_default()).into_owned(),
+    };
+    Ok(session
+        .rows(format!("SELECT {query}"))
+        .await?
+        .into_iter()
+        .map(program)
+        .collect())
+}
+
 pub(crate) async fn find(session: &mut Session, object: &ServerObject) -> Result<Option<ListedProgram>, Error> {
-    let programs = list(session, &format!("= {}", quote::text(&object.scope))).await?;
+    let [schema, name] = [&object.scope, &object.name].map(|value| format!("= {}", quote::text(value)));
+    let programs = list_kind(session, object.kind, &schema, &name).await?;
     Ok(programs.into_iter().find(|program| program.object == *object))
 }
 
@@ -109,14 +121,7 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
     let Some((mut statement, row)) = row.and_then(|row| Some((row.get_opt::<String, _>(at)?.ok()?, row))) else {
         return Err(session.unexpected(format!("no definition of {object}"), "a definition in UTF-8"));
     };
-    // Refuse a non-ASCII literal with an introducer such as `_latin1`. The server converts the whole definition to UTF-8, which
-    // changes the bytes of that literal.
-    static INTRODUCED: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"\b_(\w+)\s*'(?:[^'\\]|\\.|'')*?[^\x00-\x7F]").expect("a valid pattern"));
-    if INTRODUCED
-        .captures_iter(&statement)
-        .any(|literal| !literal[1].starts_with("utf8"))
-    {
+    if has_converted_literal(&statement) {
         return Err(session.unexpected(format!("a binary or non-UTF-8 literal in {object}"), "a definition in UTF-8"));
     }
     if object.kind == ObjectKind::Event {
@@ -137,6 +142,31 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
         settings,
         statement,
     })
+}
+
+/// Whether the statement has a non-ASCII literal with an introducer such as `_latin1`. The server converts the whole definition to
+/// UTF-8, which changes the bytes of that literal.
+fn has_converted_literal(statement: &str) -> bool {
+    let tokens = spanned(statement, Escapes::Strings);
+    tokens.windows(2).any(|pair| match pair {
+        [(SqlToken::Word(introducer), _), (SqlToken::Text, span)] => {
+            introducer.starts_with('_') && !introducer.starts_with("_utf8") && !statement[span.clone()].is_ascii()
+        }
+        _ => false,
+    })
+}
+
+/// Replaces each collation that the server lacks with its nearest equivalent, as in table definitions.
+fn with_known_collations(statement: &str, flavor: Flavor) -> String {
+    let mut translated = statement.to_owned();
+    for pair in spanned(statement, Escapes::Strings).windows(2).rev() {
+        if let [(keyword, _), (SqlToken::Word(name), span)] = pair
+            && keyword.is_word("COLLATE")
+        {
+            translated.replace_range(span.clone(), &flavor.collation(name));
+        }
+    }
+    translated
 }
 
 /// Rewrites the header of a trigger definition as MySQL 8.0 prints it. MySQL 5.7 keeps the author's original text.
@@ -219,9 +249,16 @@ async fn run_in(session: &mut Session, schema: &str, definition: &ObjectDefiniti
     if !creates(object, statement) || settings.iter().any(|(name, _)| !SETTINGS.contains(&name.as_str())) {
         return Err(session.unexpected("a different kind of statement", format!("the definition of {object}")));
     }
+    let flavor = session.flavor();
+    let statement = &with_known_collations(statement, flavor);
     let sql = format!("USE {}; SET SESSION sql_mode = ''", quote::identifier(schema));
     session.execute(sql).await?;
     for (name, value) in settings {
+        let value = if name == "collation_connection" {
+            &flavor.collation(value)
+        } else {
+            value
+        };
         let sql = format!("SET SESSION {name} = {}", quote::text(value));
         session.execute(sql).await?;
     }
@@ -258,6 +295,12 @@ fn quoted(object: &ServerObject) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn underscore_inside_a_string_is_not_an_introducer() {
+        assert!(!has_converted_literal("select (`a` = '_price') AS `é`, 'é'"));
+        assert!(has_converted_literal("select _latin1'é'"));
+    }
 
     #[test]
     fn accepts_only_create_of_named_object() {

@@ -33,15 +33,7 @@ const COPIED_PRIVILEGES: [&str; 18] = [
     "TRIGGER",
 ];
 
-pub(super) fn text_list(names: &[String]) -> String {
-    names
-        .iter()
-        .map(|name| quote::text(name))
-        .chain(["NULL".to_owned()])
-        .join(", ")
-}
-
-pub(super) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
     let account = |(name, scope)| ServerObject {
         kind: ObjectKind::User,
         scope,
@@ -64,14 +56,14 @@ async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<ServerObje
 }
 
 /// Returns the accounts that are granted to others as roles.
-pub(super) async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     let held = session.flavor().held_roles();
     let sql = format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)");
     list(session, &sql).await
 }
 
 /// Returns the accounts that `read_only` does not stop.
-pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     let mut holders = "SELECT user, host FROM mysql.user WHERE Super_priv = 'Y'".to_owned();
     if session.flavor().has_dynamic_privileges() {
         holders += " UNION SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN'";
@@ -79,7 +71,7 @@ pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject
     grantees(session, &holders).await
 }
 
-pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     if session.flavor().has_dynamic_privileges() {
         let holders = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
         grantees(session, holders).await
@@ -90,7 +82,7 @@ pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObje
 
 /// Returns the accounts that have any of the privileges in `columns`, according to `mysql.user` or `mysql.db`. Also returns the
 /// accounts that have privileges on individual objects in `schemas`.
-pub(super) async fn with_privileges(
+pub(crate) async fn with_privileges(
     session: &mut Session,
     schemas: &[String],
     columns: &str,
@@ -99,7 +91,7 @@ pub(super) async fn with_privileges(
         .iter()
         .flat_map(|schema| [quote::text(schema), " LIKE db OR ".to_owned()])
         .collect();
-    let schemas = text_list(schemas);
+    let schemas = quote::text_list(schemas);
     let holders = format!(
         "SELECT user, host FROM mysql.user WHERE 'Y' IN ({columns}) UNION SELECT user, host FROM mysql.db WHERE ({patterns}FALSE) AND 'Y' IN ({columns}) \
          UNION SELECT user, host FROM mysql.tables_priv WHERE db IN ({schemas}) UNION SELECT user, host FROM mysql.procs_priv WHERE db IN ({schemas})"
@@ -107,7 +99,7 @@ pub(super) async fn with_privileges(
     grantees(session, &holders).await
 }
 
-pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
+pub(crate) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
     type Columns = (String, Vec<u8>, String, String, String, String, bool, bool, u32);
     let is_it = format!(
         "(user, host) = ({}, {})",
@@ -196,7 +188,7 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
 }
 
 /// Creates an account unless it exists. If a grant fails, the account is dropped again.
-pub(super) async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
+pub(crate) async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
     const EXISTS: Option<u16> = Some(1396);
     if list(session, "SELECT user, host FROM mysql.user")
         .await?

@@ -1,0 +1,195 @@
+//! Chooses the job that copies the tables: a new one or that of an earlier run, and with or without the binary log.
+
+use std::collections::HashSet;
+
+use crate::cli::copy::CopyCommand;
+use crate::cli::copy::advice::reworded;
+use crate::cli::copy::scope::CopyScope;
+use crate::commands::Command;
+use crate::commands::arguments::JobText;
+use crate::commands::error::CommandError;
+use crate::commands::job::submit::Submit;
+use crate::core::check::report::CheckLine;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
+use crate::core::job::spec::{ExistingTable, JobSpec};
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::meta_schema::TARGET_NAME;
+use crate::mysql::quote;
+use crate::mysql::schema::inspect;
+use crate::mysql::session::Session;
+use crate::node::embedded::EmbeddedPeer;
+
+/// Ends the name of a job that does not use the binary log.
+pub(super) const UNLOGGED_SUFFIX: &str = "-unlogged";
+
+/// An unfinished run that has copied some of the same tables. It may have had other options, or another name for the source.
+#[derive(Debug)]
+pub(super) struct EarlierRun {
+    /// The name of its job, without `UNLOGGED_SUFFIX`.
+    pub name: String,
+    /// Whether some of its tables were dropped on the target, so that it cannot resume.
+    lacks_tables: bool,
+    /// Whether all tables in scope that the target still has are from that run.
+    owns_tables: bool,
+}
+
+impl EarlierRun {
+    pub(super) async fn find(target: &mut Session, scope: &CopyScope) -> Result<Option<Self>, Error> {
+        let sql = format!(
+            "SELECT job, {TARGET_NAME} FROM {} WHERE job REGEXP '^copy-[0-9a-f]{{16}}({UNLOGGED_SUFFIX})?$' ORDER BY job",
+            quote::qualified(META_SCHEMA_DEFAULT, "table_definition")
+        );
+        let recorded: Vec<(String, String)> = match target.rows(sql).await {
+            Err(error) if error.is_connection_gone() => return Err(error),
+            // The target has no meta schema, or the job's check reports the problem.
+            rows => rows.unwrap_or_default(),
+        };
+        let names = scope
+            .tables()
+            .map(|table| scope.target_table(&table.name.schema, &table.name.table));
+        let tables: Vec<TableName> = names.collect();
+        let in_scope: HashSet<String> = tables.iter().map(ToString::to_string).collect();
+        let Some((job, _)) = recorded.iter().find(|(_, table)| in_scope.contains(table)) else {
+            return Ok(None);
+        };
+        let own: HashSet<&String> = recorded
+            .iter()
+            .filter(|(other, _)| other == job)
+            .map(|(_, table)| table)
+            .collect();
+        let existing = inspect::collations(target, &tables).await?;
+        let (own, others): (Vec<_>, Vec<_>) = tables.iter().partition(|table| own.contains(&table.to_string()));
+        Ok(Some(Self {
+            name: job.trim_end_matches(UNLOGGED_SUFFIX).to_owned(),
+            lacks_tables: !own.iter().all(|table| existing.contains_key(table)),
+            owns_tables: !others.iter().any(|table| existing.contains_key(table)),
+        }))
+    }
+}
+
+pub(super) struct JobChoice {
+    /// Reads the binary log, so that the source may be written during the copy.
+    pub logged: JobSpec,
+    /// The fallback if the binary log cannot be used.
+    pub unlogged: JobSpec,
+    pub earlier: Option<EarlierRun>,
+}
+
+/// A job that has passed its checks.
+pub(super) struct AcceptedJob {
+    pub spec: JobSpec,
+    pub is_resumed: bool,
+    pub warnings: Vec<CheckLine>,
+    /// Sentences for the user.
+    pub notes: Vec<String>,
+}
+
+impl JobChoice {
+    /// Checks the servers, and returns the job to run. An interrupted copy resumes with the job that it started with.
+    pub(super) async fn accept(mut self, peer: &EmbeddedPeer, flags: &CopyCommand) -> Result<AcceptedJob, CommandError> {
+        let lacks_tables = self.earlier.as_ref().is_some_and(|earlier| earlier.lacks_tables);
+        let mut notes = Vec::new();
+        for spec in [&self.logged, &self.unlogged] {
+            if !peer.has_progress(spec).await {
+                continue;
+            }
+            if (flags.restart || lacks_tables) && !flags.dry_run {
+                peer.discard_earlier_run(spec).await?;
+                notes.push("The progress of an earlier run is discarded.".to_owned());
+                continue;
+            }
+            if flags.follow && spec.source.endpoint.ignores_binlog {
+                return Err(CommandError::usage(
+                    "--follow",
+                    "the interrupted copy was started without using the binary log",
+                    "",
+                    "finish the copy without --follow, or add --restart",
+                ));
+            }
+            notes.push("Resuming the copy that an earlier run began.".to_owned());
+            return AcceptedJob::check(peer, flags, spec.clone(), true, notes).await;
+        }
+        if lacks_tables && flags.existing_table.is_none() && self.earlier.is_some_and(|earlier| earlier.owns_tables) {
+            for sink in [&mut self.logged, &mut self.unlogged]
+                .into_iter()
+                .filter_map(|spec| spec.sink.as_mysql_mut())
+            {
+                sink.existing_table = ExistingTable::Sync;
+            }
+        }
+        let refusal = match AcceptedJob::check(peer, flags, self.logged, false, notes.clone()).await {
+            Err(refusal) if !flags.follow => refusal,
+            outcome => return outcome,
+        };
+        let cause = refusal
+            .faults
+            .0
+            .first()
+            .map(|fault| format!(" ({}: {})", fault.object, reworded(&fault.found)));
+        let effect = match self.unlogged.sink.as_mysql() {
+            Some(_) => "The comparison at the end shows whether the copy is exact.",
+            None => "Otherwise, changes made during the copy may be missing, and this is not detected.",
+        };
+        notes.push(format!(
+            "The binary log cannot be used{}, so the copy is exact only if the source is not being written. {effect}",
+            cause.unwrap_or_default()
+        ));
+        AcceptedJob::check(peer, flags, self.unlogged, false, notes).await
+    }
+}
+
+impl AcceptedJob {
+    async fn check(
+        peer: &EmbeddedPeer,
+        flags: &CopyCommand,
+        spec: JobSpec,
+        is_resumed: bool,
+        notes: Vec<String>,
+    ) -> Result<Self, CommandError> {
+        let checks = peer.check(&spec, is_resumed).await;
+        checks.refusals().or(()).map_err(CommandError::invalid)?;
+        let mut warnings = checks.warnings();
+        if let Some(unreached) = warnings
+            .iter()
+            .find(|check| check.finding.id == ErrorCode::TargetReachability)
+        {
+            return Err(CommandError::failed(Fault {
+                fix: "check the URL of the target".into(),
+                expected: String::new(),
+                ..unreached.finding.fault()
+            }));
+        }
+        let is_irrelevant = |code| match code {
+            ErrorCode::CascadesToKafka | ErrorCode::SourceEngine => !flags.follow,
+            ErrorCode::LockTablesPrivilege => spec.source.endpoint.ignores_binlog,
+            // These findings matter only for a job in a cluster, or are handled by `peer copy` itself.
+            ErrorCode::SourceTriggersAndEvents | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
+            _ => false,
+        };
+        warnings.retain(|check| !is_irrelevant(check.finding.id));
+        for finding in warnings.iter_mut().map(|check| &mut check.finding) {
+            finding.found = finding.found.map(reworded);
+            finding.expected = reworded(&finding.expected);
+            finding.fix = finding.fix.map(reworded);
+        }
+        Ok(Self {
+            spec,
+            is_resumed,
+            warnings,
+            notes,
+        })
+    }
+
+    pub(super) async fn submit(&self, peer: &EmbeddedPeer) -> Result<(), CommandError> {
+        let submit = Submit {
+            file: JobText::from_spec(self.spec.clone()),
+            adopt: self.is_resumed,
+            no_check: true,
+            ..Submit::default()
+        };
+        peer.run(Command::Submit(submit)).await.map(drop)
+    }
+}

@@ -1,0 +1,183 @@
+//! The steps of `peer copy` for everything other than tables. Each step records its items in the inventory.
+
+use std::collections::BTreeMap;
+
+use crate::cli::copy::scope::CopyScope;
+use crate::core::inventory::{ItemKind, ItemName, ItemOutcome};
+use crate::core::job::spec::DatabaseSpec;
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::objects::program_copy::ProgramCopier;
+use crate::mysql::objects::programs::ListedProgram;
+use crate::mysql::objects::{listing, programs, sequences};
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::tables::{counters, create};
+use crate::mysql::source::{session, tables};
+
+/// A session on each server. They are opened for each phase, because the tables may take hours.
+pub(super) struct ObjectCopier<'a> {
+    source: Session,
+    target: Session,
+    scope: &'a mut CopyScope,
+    allows_stronger_definers: bool,
+}
+
+/// Returns the result of a step for the inventory.
+///
+/// # Errors
+/// The connection is gone, so that no other step can run.
+fn result_of(outcome: Result<(), Error>) -> Result<Result<String, String>, Error> {
+    match outcome {
+        Ok(()) => Ok(Ok(String::new())),
+        Err(error) if error.is_connection_gone() => Err(error),
+        Err(error) => Ok(Err(error.message().reveal().to_owned())),
+    }
+}
+
+impl<'a> ObjectCopier<'a> {
+    pub(super) async fn connect(
+        source: &DatabaseSpec,
+        target: &DatabaseSpec,
+        scope: &'a mut CopyScope,
+        allows_stronger_definers: bool,
+    ) -> Result<Self, Error> {
+        let (source, target) = tokio::try_join!(session::connect(source), Session::connect(target))?;
+        Ok(Self {
+            source,
+            target,
+            scope,
+            allows_stronger_definers,
+        })
+    }
+
+    pub(super) async fn close(self) {
+        tokio::join!(self.source.close(), self.target.close());
+    }
+
+    /// Creates the schemas, and the sequences that tables may refer to. The sequences stay pending until `copy_counters`.
+    pub(super) async fn create_schemas(&mut self) -> Result<(), Error> {
+        let collations = tables::schema_collations(&mut self.source).await?;
+        for item in self.scope.inventory.pending(ItemKind::Schema) {
+            let collation = collations.get(&item.schema).map(String::as_str);
+            let created = create::ensure_schema(&mut self.target, self.scope.target_schema(&item.schema), collation).await;
+            self.scope.inventory.record(&item, result_of(created)?);
+        }
+        for item in self.scope.inventory.pending(ItemKind::Sequence) {
+            if let Err(reason) = self.copy_sequence(&item).await? {
+                self.scope.inventory.record(&item, Err(reason));
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_sequence(&mut self, item: &ItemName) -> Result<Result<String, String>, Error> {
+        let from = TableName::new(&item.schema, &item.name);
+        let to = self.scope.target_table(&item.schema, &item.name);
+        result_of(sequences::copy(&mut self.source, &from, &mut self.target, &to).await)
+    }
+
+    /// Copies the accounts, and the programs of these kinds. Accounts come first because they may be definers, and their grants last
+    /// because they may name the programs.
+    pub(super) async fn copy_accounts_and_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
+        // An account's default roles must exist, so the accounts that fail are tried again after all others.
+        for is_last_round in [false, true] {
+            for account in &self.scope.accounts {
+                if let (Err(reason), true) = (result_of(account.create(&mut self.target).await)?, is_last_round) {
+                    self.scope.inventory.record(&account.item(), Err(reason));
+                }
+            }
+        }
+        self.copy_programs(kinds).await?;
+        for account in &self.scope.accounts {
+            if self.scope.inventory.is_pending(&account.item()) {
+                let result = result_of(account.grant(&mut self.target).await)?;
+                self.scope.inventory.record(&account.item(), result);
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates all triggers if nothing has failed, and otherwise none, because a later run could not write to a table that has one.
+    pub(super) async fn copy_triggers(&mut self) -> Result<(), Error> {
+        if self.scope.inventory.has_failed() {
+            return Ok(());
+        }
+        self.copy_programs(&[ItemKind::Trigger]).await
+    }
+
+    async fn copy_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
+        let scope = &*self.scope;
+        let is_due =
+            |program: &&ListedProgram| kinds.contains(&program.item().kind) && scope.inventory.is_pending(&program.item());
+        let programs: Vec<&ListedProgram> = scope.programs().filter(is_due).collect();
+        if programs.is_empty() {
+            return Ok(());
+        }
+        let renamed = scope.renamed.as_deref();
+        let mut copier = ProgramCopier::new(&mut self.source, &mut self.target, renamed, self.allows_stronger_definers).await?;
+        let mut results = copier.copy(&programs).await?;
+        if kinds == [ItemKind::Trigger] && results.iter().any(|(_, result)| result.is_err()) {
+            for (trigger, _) in results.extract_if(.., |(_, result)| result.is_ok()) {
+                copier.drop_trigger(&trigger).await?;
+            }
+        }
+        for (item, result) in results {
+            self.scope.inventory.record(&item, result);
+        }
+        Ok(())
+    }
+
+    /// Raises the target's `AUTO_INCREMENT` counters and sequences to the source's current values. Nothing may write to the target.
+    pub(super) async fn copy_counters(&mut self) -> Result<(), Error> {
+        for item in self.scope.inventory.pending(ItemKind::Sequence) {
+            let result = self.copy_sequence(&item).await?;
+            self.scope.inventory.record(&item, result);
+        }
+        let pending = self.scope.inventory.pending(ItemKind::Counter);
+        if pending.is_empty() {
+            return Ok(());
+        }
+        let schemas = self.target_schemas();
+        let (wanted, found) = tokio::try_join!(
+            listing::counters(&mut self.source, &self.scope.schemas),
+            listing::counters(&mut self.target, &schemas)
+        )?;
+        let [wanted, found]: [BTreeMap<TableName, u64>; 2] = [wanted, found].map(|counters| counters.into_iter().collect());
+        for item in pending {
+            let next = wanted.get(&TableName::new(&item.schema, &item.name)).copied().unwrap_or(1);
+            let table = self.scope.target_table(&item.schema, &item.name);
+            let raised = if found.get(&table).copied().unwrap_or(1) < next {
+                counters::raise_once(&mut self.target, &table, next).await
+            } else {
+                Ok(())
+            };
+            self.scope.inventory.record(&item, result_of(raised)?);
+        }
+        Ok(())
+    }
+
+    fn target_schemas(&self) -> Vec<String> {
+        let schemas = self.scope.schemas.iter();
+        schemas.map(|schema| self.scope.target_schema(schema).to_owned()).collect()
+    }
+
+    /// Returns the programs in the target's schemas that the source does not have. They are left in place.
+    pub(super) async fn only_on_target(&mut self) -> Result<Vec<String>, Error> {
+        let condition = format!("IN ({})", quote::text_list(&self.target_schemas()));
+        let mut found = programs::list(&mut self.target, &condition).await?;
+        let scope = &self.scope;
+        let has_unlisted = scope
+            .inventory
+            .with_outcome(ItemOutcome::Failed)
+            .any(|item| item.name.is_unlisted());
+        found.retain(|program| {
+            let is_same = |own: &ListedProgram| {
+                (own.object.kind, &own.object.name) == (program.object.kind, &program.object.name)
+                    && scope.target_schema(&own.object.scope) == program.object.scope
+            };
+            !has_unlisted && !scope.listing.programs.iter().any(is_same)
+        });
+        Ok(found.iter().map(|program| program.object.to_string()).collect())
+    }
+}

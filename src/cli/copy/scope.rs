@@ -1,0 +1,272 @@
+//! What `peer copy` is asked to copy. It is read from both servers before anything is written.
+
+use itertools::Itertools;
+
+use crate::cli::copy::CopyCommand;
+use crate::cli::copy::advice::failed;
+use crate::cli::init::TableChoice;
+use crate::commands::error::CommandError;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
+use crate::core::inventory::{CopyInventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
+use crate::core::scope::selection::needs_exact_name;
+use crate::core::stream::transaction_set::TransactionSet;
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::grants::Grants;
+use crate::mysql::objects::account_copy::AccountScript;
+use crate::mysql::objects::listing::{self, ListedTable, Listing};
+use crate::mysql::objects::privileges::CopyNeeds;
+use crate::mysql::objects::programs::ListedProgram;
+use crate::mysql::session::Session;
+use crate::mysql::source::binlog::positions::executed_in_every_form;
+
+/// A table that was written at most this many seconds before the copy began suggests that an application is still running.
+const RECENT_WRITE_S: u64 = 1;
+
+pub(super) struct CopyScope {
+    pub inventory: CopyInventory,
+    /// The source's schemas that have an item to copy.
+    pub schemas: Vec<String>,
+    /// The target's schema, if it has another name than the source's.
+    pub renamed: Option<String>,
+    pub listing: Listing,
+    pub accounts: Vec<AccountScript>,
+    /// The source's transactions when the copy began.
+    pub executed: TransactionSet,
+    pub was_written_recently: bool,
+    /// The `GRANT` statements for all privileges that the two accounts lack; `None` if there are none.
+    pub missing_privileges: Option<Fault>,
+    filter: ItemFilter,
+}
+
+impl CopyScope {
+    /// `schema` is `None` for a whole server. `target` is `None` unless it is a MySQL server, and then only tables are in scope.
+    ///
+    /// # Errors
+    /// A query failed, a pattern matches nothing, or the account may not list the tables.
+    pub(super) async fn read(
+        flags: &CopyCommand,
+        schema: Option<&str>,
+        renamed: Option<&str>,
+        source: &mut Session,
+        mut target: Option<&mut Session>,
+    ) -> Result<Self, CommandError> {
+        let filter = flags.filter(schema);
+        let grants = Grants::read(source).await.map_err(failed)?;
+        let executed = executed_in_every_form(source).await.map_err(failed)?;
+        let all_schemas = list_schemas(source, &grants, schema).await?;
+        let mut items: Vec<_> = all_schemas
+            .iter()
+            .map(|name| (ItemName::new(ItemKind::Schema, name, ""), None))
+            .collect();
+        let selected = items
+            .iter()
+            .filter(|(item, _)| item.schema != UNLISTED && filter.selects(item, None));
+        let schemas: Vec<String> = selected.map(|(item, _)| item.schema.clone()).collect();
+        let listing = Listing::read(source, &grants, &schemas).await.map_err(failed)?;
+        items.extend(listing.items());
+        let mut accounts = Vec::new();
+        match target.as_deref_mut() {
+            None => items.retain(|(item, _)| matches!(item.kind, ItemKind::Schema | ItemKind::Table)),
+            Some(_) if flags.users && !grants.has("SELECT", "mysql") => {
+                items.push((ItemName::new(ItemKind::Account, "", UNLISTED), None))
+            }
+            Some(target) if flags.users => accounts = AccountScript::read_all(source, target).await.map_err(failed)?,
+            Some(_) => {}
+        }
+        items.extend(accounts.iter().map(|account| (account.item(), None)));
+        let inventory = CopyInventory::new(items, &filter);
+        accounts.retain(|account| inventory.is_pending(&account.item()));
+        let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(failed)?;
+        let mut scope = Self {
+            inventory,
+            schemas,
+            renamed: renamed.map(str::to_owned),
+            listing,
+            accounts,
+            executed,
+            was_written_recently: false,
+            missing_privileges: None,
+            filter,
+        };
+        let last_write = scope.tables().filter_map(|table| table.written_at).max();
+        scope.was_written_recently = last_write.is_some_and(|at| Some(at + RECENT_WRITE_S) >= now);
+        scope.missing_privileges = scope
+            .find_missing_privileges(flags, &grants, target.as_deref_mut())
+            .await
+            .map_err(failed)?;
+        scope.check()?;
+        scope.record_known_failures(target.is_some_and(|target| target.flavor().server().is_mariadb()));
+        Ok(scope)
+    }
+
+    async fn find_missing_privileges(
+        &self,
+        flags: &CopyCommand,
+        grants: &Grants,
+        target: Option<&mut Session>,
+    ) -> Result<Option<Fault>, Error> {
+        let definers = self.programs().filter_map(|program| program.definer.rsplit_once('@'));
+        let needs = CopyNeeds {
+            inventory: &self.inventory,
+            needs_binlog: flags.follow,
+            compares_definers: !flags.allow_stronger_definers,
+            definers: definers.map(|(user, _)| user).collect(),
+        };
+        let on_target = match target {
+            Some(target) => needs.on_target(target, self.renamed.as_deref()).await?,
+            None => Vec::new(),
+        };
+        let sides = [("source", needs.on_source(grants)), ("target", on_target)].into_iter();
+        let fix = sides
+            .filter(|(_, statements)| !statements.is_empty())
+            .map(|(side, statements)| format!("on the {side}, run:\n{}", statements.join("\n")))
+            .join("\n");
+        let found = "the accounts lack privileges that a complete copy needs";
+        Ok((!fix.is_empty()).then(|| Fault::new(ErrorCode::MissingPrivilege, "privileges", found, "", fix)))
+    }
+
+    fn check(&self) -> Result<(), CommandError> {
+        let unreadable = self
+            .inventory
+            .pending(ItemKind::Table)
+            .into_iter()
+            .filter(|item| item.name == UNLISTED);
+        let unreadable = unreadable.map(|item| format!("`{}`", item.schema)).join(", ");
+        if let Some(missing) = self.missing_privileges.clone().filter(|_| !unreadable.is_empty()) {
+            let found = format!("the source's account lacks SELECT on the whole schema {unreadable}").into();
+            return Err(CommandError::failed(Fault { found, ..missing }));
+        }
+        match self.filter.unmatched(&self.inventory).first() {
+            None => Ok(()),
+            Some(pattern) => Err(CommandError::failed(Fault::new(
+                ErrorCode::NoTableSelected,
+                format!("pattern `{pattern}`"),
+                "it matches nothing on the source",
+                "",
+                "correct the pattern; it has the form [KIND:]SCHEMA[.NAME], or [KIND:]NAME if the URL names a schema",
+            ))),
+        }
+    }
+
+    fn record_known_failures(&mut self, has_sequences: bool) {
+        let selected: Vec<ItemName> = self.inventory.selected().cloned().collect();
+        for item in selected {
+            let reason = match item.kind {
+                _ if item.is_unlisted() => "the source's account lacks the privilege to list them",
+                ItemKind::Package => "packages are not supported; create it on the target yourself",
+                ItemKind::Sequence if !has_sequences => "MySQL has no sequences",
+                _ => continue,
+            };
+            self.inventory.record(&item, Err(reason.to_owned()));
+        }
+    }
+
+    fn selects(&self, kind: ItemKind, name: &TableName) -> bool {
+        self.filter.selects(&ItemName::new(kind, &name.schema, &name.table), None)
+    }
+
+    fn tables_of<'a>(&self, listing: &'a Listing) -> impl Iterator<Item = &'a ListedTable> {
+        let is_selected = |table: &&ListedTable| !table.is_sequence && self.selects(ItemKind::Table, &table.name);
+        listing.tables.iter().filter(is_selected)
+    }
+
+    fn programs_of<'a>(&self, listing: &'a Listing) -> impl Iterator<Item = &'a ListedProgram> {
+        listing.programs.iter().filter(|program| {
+            let table = program.object.table.as_ref().map(|name| name.table.as_str());
+            self.filter.selects(&program.item(), table)
+        })
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = &ListedTable> {
+        self.tables_of(&self.listing)
+    }
+
+    pub(super) fn programs(&self) -> impl Iterator<Item = &ListedProgram> {
+        self.programs_of(&self.listing)
+    }
+
+    /// Returns the target's name for a schema of the source.
+    pub(super) fn target_schema<'a>(&'a self, schema: &'a str) -> &'a str {
+        self.renamed.as_deref().unwrap_or(schema)
+    }
+
+    pub(super) fn target_table(&self, schema: &str, table: &str) -> TableName {
+        TableName::new(self.target_schema(schema), table)
+    }
+
+    /// Lists the source again, and returns whether an item was created, dropped or redefined. If `checks_rows`, also returns true if
+    /// the server reports a later write to a table.
+    pub(super) async fn has_changed(&self, source: &mut Session, checks_rows: bool) -> Result<bool, Error> {
+        let grants = Grants::read(source).await?;
+        let now = Listing::read(source, &grants, &self.schemas).await?;
+        let names = |listing: &Listing| {
+            let items = listing.items().into_iter();
+            let selected = items.filter(|(item, table)| item.kind != ItemKind::Counter && self.filter.selects(item, *table));
+            selected.map(|(item, _)| item).sorted().collect::<Vec<_>>()
+        };
+        let programs = |listing| self.programs_of(listing).sorted_by_key(|program| &program.object);
+        let tables = |listing| self.tables_of(listing).sorted_by_key(|table| &table.name);
+        let mut pairs = tables(&self.listing).zip(tables(&now));
+        Ok(names(&self.listing) != names(&now)
+            || programs(&self.listing).ne(programs(&now))
+            || checks_rows && pairs.any(|(before, after)| after.written_at > before.written_at))
+    }
+
+    /// Returns the rules of a job that copies the selected tables, and any that are created later under a matching name.
+    pub(super) fn table_choice(&self) -> TableChoice {
+        let tables: Vec<&TableName> = self.tables().map(|table| &table.name).collect();
+        let matches_table = |pattern: &&ItemPattern| {
+            let mut items = tables
+                .iter()
+                .map(|name| ItemName::new(ItemKind::Table, &name.schema, &name.table));
+            items.any(|item| pattern.matches(&item))
+        };
+        let includes = self.filter.includes_for(ItemKind::Table);
+        let mut rules: Vec<_> = if includes.is_empty() {
+            tables.iter().map(|name| (name.schema.clone(), None)).dedup().collect()
+        } else {
+            includes.into_iter().filter(matches_table).filter_map(job_pattern).collect()
+        };
+        let named = tables.iter().filter(|name| needs_exact_name(name));
+        rules.extend(named.map(|name| (name.schema.clone(), Some(name.table.clone()))));
+        TableChoice {
+            rules: rules.into_iter().unique().collect(),
+            excludes: self.filter.excludes.iter().filter_map(job_pattern).collect(),
+        }
+    }
+}
+
+/// Returns the schemas in scope. For a whole server, they include `UNLISTED` if the account may not see all of them.
+async fn list_schemas(source: &mut Session, grants: &Grants, schema: Option<&str>) -> Result<Vec<String>, CommandError> {
+    let mut visible = listing::user_schemas(source).await.map_err(failed)?;
+    let Some(schema) = schema else {
+        if !grants.has_global("SHOW DATABASES") && !grants.has_global("SELECT") {
+            visible.push(UNLISTED.to_owned());
+        }
+        return Ok(visible);
+    };
+    if grants.has("SELECT", schema) && !visible.iter().any(|name| name == schema) {
+        return Err(CommandError::failed(Fault::new(
+            ErrorCode::NoTableSelected,
+            format!("schema `{schema}` of the source"),
+            "the schema does not exist, or belongs to the server itself",
+            "",
+            "check the schema name",
+        )));
+    }
+    Ok(vec![schema.to_owned()])
+}
+
+/// Returns the schema and the table of a pattern as a job file spells them; `None` if the pattern matches no tables.
+pub(super) fn job_pattern(pattern: &ItemPattern) -> Option<(String, Option<String>)> {
+    let spelled = |glob: &str| {
+        if !has_wildcard(glob) {
+            return glob.to_owned();
+        }
+        format!("/{}/", regex::escape(glob).replace(r"\*", ".*").replace(r"\?", "."))
+    };
+    let (schema, table) = pattern.for_tables()?;
+    Some((spelled(schema), (table != "*").then(|| spelled(table))))
+}

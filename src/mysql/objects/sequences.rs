@@ -1,0 +1,61 @@
+//! Copies MariaDB's sequences. Every statement is printed here from numbers, so the source cannot supply SQL.
+
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+
+/// The columns of a sequence, which are integers of any width.
+type SequenceRow = (i128, i128, i128, i128, i128, u64, bool, u64);
+
+async fn read(session: &mut Session, name: &TableName) -> Result<SequenceRow, Error> {
+    let sql = format!(
+        "SELECT next_not_cached_value, minimum_value, maximum_value, start_value, increment, cache_size, cycle_option, cycle_count \
+         FROM {}",
+        quote::table(name)
+    );
+    let row = session.first(sql).await?;
+    row.ok_or_else(|| session.unexpected(format!("no row in {name}"), "a sequence"))
+}
+
+/// Creates the sequence `to` like `from`, unless it exists, and advances it beyond every value that the source may have handed out.
+/// It is never moved back.
+///
+/// # Errors
+/// A server refuses a statement, or the target has a sequence of this name with other settings.
+pub(crate) async fn copy(source: &mut Session, from: &TableName, target: &mut Session, to: &TableName) -> Result<(), Error> {
+    let (next, least, greatest, start, increment, cache, cycles, round) = read(source, from).await?;
+    let sql = format!("SHOW COLUMNS FROM {} LIKE 'start_value'", quote::table(from));
+    let column: Option<mysql_async::Row> = source.first(sql).await?;
+    let declared: String = column.and_then(|column| column.get(1)).unwrap_or_default();
+    let width = ["tinyint", "smallint", "mediumint", "int", "bigint"]
+        .into_iter()
+        .find(|own| declared.starts_with(own));
+    let data_type = match (width.unwrap_or("bigint"), declared.ends_with("unsigned")) {
+        ("bigint", false) => String::new(),
+        (width, is_unsigned) => format!("AS {width}{}", if is_unsigned { " UNSIGNED" } else { "" }),
+    };
+    let name = quote::table(to);
+    let cycle = if cycles { "CYCLE" } else { "NOCYCLE" };
+    let sql = format!(
+        "CREATE SEQUENCE IF NOT EXISTS {name} {data_type} START WITH {start} MINVALUE {least} MAXVALUE {greatest} \
+         INCREMENT BY {increment} CACHE {cache} {cycle}"
+    );
+    target.execute(sql).await?;
+    let found = read(target, to).await?;
+    if (found.1, found.2, found.3, found.4, found.6) != (least, greatest, start, increment, cycles) {
+        return Err(target.unexpected(format!("a sequence {to} with other settings"), "those of the source"));
+    }
+    // An exhausted sequence has a next value beyond its range.
+    let reachable = next.clamp(least, greatest);
+    let is_used = u8::from(reachable != next);
+    target
+        .execute(format!("DO SETVAL({name}, {reachable}, {is_used}, {round})"))
+        .await?;
+    let (own, .., own_round) = read(target, to).await?;
+    let is_behind = if increment < 0 { own > next } else { own < next };
+    if own_round < round || own_round == round && is_behind {
+        return Err(target.unexpected(format!("the next value {own}"), next.to_string()));
+    }
+    Ok(())
+}
