@@ -184,17 +184,25 @@ impl ItemFilter {
         let may_match = |pattern: &&ItemPattern| match item.kind {
             ItemKind::Schema if item.schema == UNLISTED => has_wildcard(&pattern.schema),
             ItemKind::Table if item.name == UNLISTED && !has_wildcard(&pattern.name) => false,
-            _ if item.kind == ItemKind::Schema || item.name == UNLISTED => matches_glob(&pattern.schema, &item.schema),
+            ItemKind::Schema => matches_glob(&pattern.schema, &item.schema),
+            kind if item.name == UNLISTED => {
+                let chosen_as = if kind == ItemKind::Trigger { ItemKind::Table } else { kind };
+                pattern.applies_to(chosen_as) && matches_glob(&pattern.schema, &item.schema)
+            }
             _ => pattern.matches(item),
         };
         includes.is_empty() || includes.iter().any(may_match)
     }
 
-    /// Returns the patterns that are probably misspelled, because they match no item. An exclude with a wildcard may be a precaution.
+    /// Returns the patterns that are probably mistakes: an include that selects nothing, and an exclude that matches nothing. An
+    /// exclude with a wildcard may be a precaution.
     pub(crate) fn unmatched(&self, inventory: &CopyInventory) -> Vec<&str> {
-        let exact = self.excludes.iter().filter(|pattern| !has_wildcard(&pattern.text));
-        let is_unmatched = |pattern: &&ItemPattern| !inventory.items.iter().any(|item| pattern.matches(&item.name));
-        let unmatched = self.includes.iter().chain(exact).filter(is_unmatched);
+        let selects_nothing = |pattern: &&ItemPattern| !inventory.selected().any(|item| pattern.matches(item));
+        let matches_nothing = |pattern: &&ItemPattern| {
+            !has_wildcard(&pattern.text) && !inventory.items.iter().any(|item| pattern.matches(&item.name))
+        };
+        let includes = self.includes.iter().filter(selects_nothing);
+        let unmatched = includes.chain(self.excludes.iter().filter(matches_nothing));
         unmatched.map(|pattern| pattern.text.as_str()).collect()
     }
 }
@@ -322,6 +330,7 @@ mod tests {
     fn unlisted_objects_must_be_excluded_explicitly() {
         assert_eq!(excluded(&[], &["event:shop.nightly"], None), "");
         assert_eq!(excluded(&[], &["event:shop.*"], None), "event:shop.*");
+        assert_eq!(excluded(&["table:shop.*"], &[], None), "event:shop.*");
     }
 
     #[test]
@@ -334,6 +343,12 @@ mod tests {
     fn misspelled_pattern_is_reported() {
         let (inventory, filter) = inventory(&["shop"], &["shop.lgo", "tmp_*"], None);
         assert_eq!(filter.unmatched(&inventory), ["shop.lgo"]);
+    }
+
+    #[test]
+    fn trigger_cannot_be_included_without_its_table() {
+        let (inventory, filter) = inventory(&["trigger:shop.audit"], &[], None);
+        assert_eq!(filter.unmatched(&inventory), ["trigger:shop.audit"]);
     }
 
     #[test]

@@ -303,6 +303,7 @@ impl<'a> KafkaApplier<'a> {
         let progress = self.owner.progress();
         let out_of_order = || KafkaError::OutOfOrder("a chunk");
         let table = progress.tables.get(chunk.table.0 as usize).ok_or_else(out_of_order)?;
+        let is_continued = self.unfinished.is_some();
         let mut copy = match self.unfinished.take() {
             None => progress
                 .copy
@@ -314,6 +315,13 @@ impl<'a> KafkaApplier<'a> {
         }
         .ok_or_else(out_of_order)?;
         let can_resume = table.key.is_some();
+        if !can_resume && !is_continued && copy.rows > 0 {
+            // An earlier stream has committed some rows, and no cursor says which.
+            let source = RecordSource::at(&progress.position, now_us());
+            self.publisher
+                .encode(|encoder, out| encoder.truncate(chunk.table, &source, out))?;
+            copy.rows = 0;
+        }
         self.send_rows(chunk, &copy).await?;
         (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
         copy.rows += chunk.rows.len() as u64;
@@ -536,6 +544,13 @@ impl<'a> KafkaApplier<'a> {
                 return Ok(());
             }
             Some(UnfinishedWork::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
+            // If the copy is then interrupted, only a truncate record can revoke these rows.
+            Some(UnfinishedWork::KeylessCopy(row)) if self.sink.records.writes_truncates() && self.group.age >= limit / 3 => {
+                self.owner.commit_copy(row).await?;
+                self.report.meter().copied(row);
+                self.report_commit();
+                return Ok(());
+            }
             Some(UnfinishedWork::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
                 format!("copy of {}, which has no key", row.table)
             }

@@ -134,7 +134,8 @@ impl KafkaError {
                 ErrorCode::KafkaTransactionTooLarge,
                 what,
                 "a write that fits in one Kafka transaction",
-                "raise `transaction_timeout` under [sink], or raise `link.rate`",
+                "raise `transaction_timeout` under [sink], or raise `link.rate`; a table without a key is copied in several \
+                 transactions if the job writes TRUNCATE records (debezium.truncates = true)",
             ),
             Self::UnknownDefinition { gtid, .. } => fault(
                 ErrorCode::KafkaDdlResultUnknown,

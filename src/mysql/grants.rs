@@ -190,10 +190,15 @@ pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<A
          WHERE {is_holder} OR user IN ({user}, '') AND {matches_host} AND (user, host) = (role_user, role_host)",
         flavor.held_roles()
     );
+    of_accounts(session, &sql).await
+}
+
+/// Reads the privileges of the accounts that `sql` selects as user, host, and whether their global privileges count.
+pub(crate) async fn of_accounts(session: &mut Session, sql: &str) -> Result<AccountPrivileges, Error> {
     session.execute("SET SESSION sql_mode = ''").await?;
     let mut privileges = AccountPrivileges::default();
     for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
-        let sql = format!("SHOW GRANTS FOR {}", flavor.grantee(&user, &host));
+        let sql = format!("SHOW GRANTS FOR {}", session.flavor().grantee(&user, &host));
         let lines = session.rows::<String>(sql).await?;
         let lines = lines.iter().filter_map(|line| parse(line));
         for line in lines.filter(|line| is_holder || line.object != GLOBAL) {

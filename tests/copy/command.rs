@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -13,6 +13,7 @@ use crate::support::compare::schema_difference;
 use crate::support::peers::peer_command;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
+use crate::support::writer::Writer;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "p@ss/word";
@@ -69,6 +70,10 @@ impl CopyUser {
     }
 
     fn command(&self, target: &str, flags: &[&str]) -> Command {
+        self.command_from(&self.url(self.cluster.source), target, flags)
+    }
+
+    fn command_from(&self, source: &str, target: &str, flags: &[&str]) -> Command {
         let mut command = peer_command();
         command
             .env_remove("PEER_LOG")
@@ -78,13 +83,33 @@ impl CopyUser {
         command
             .env("MYSQL_PWD", PASSWORD)
             .stdin(Stdio::null())
-            .args(["copy", &self.url(self.cluster.source), target])
+            .args(["copy", source, target])
             .args(flags);
         command
     }
 
     fn copy(&self, flags: &[&str]) -> (Option<i32>, String) {
         output_text(&self.command(&self.url(self.target), flags).output().unwrap())
+    }
+
+    fn copy_server(&self, flags: &[&str]) -> (Option<i32>, String) {
+        let [source, target] = [self.cluster.source, self.target].map(|server| format!("mysql://me@127.0.0.1:{}", server.port));
+        output_text(&self.command_from(&source, &target, flags).output().unwrap())
+    }
+
+    /// Runs the command with `--follow` until it has copied everything, and then kills it.
+    fn follow_and_kill(&self, while_following: impl FnOnce()) {
+        let log = self.home.path().join("log");
+        let mut command = self.command(&self.url(self.target), &["--follow"]);
+        let mut following = command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+        until("it follows", LIMIT, || {
+            let text = fs::read_to_string(&log).unwrap();
+            assert!(following.try_wait().unwrap().is_none(), "{text}");
+            text.contains("Following").then_some(())
+        });
+        while_following();
+        following.kill().unwrap();
+        following.wait().unwrap();
     }
 
     fn difference(&self) -> Option<String> {
@@ -117,6 +142,14 @@ fn assert_output((code, text): (Option<i32>, String), expected: i32, words: &[&s
     );
 }
 
+/// Like `assert_output`, for a run that fails. Its user has no cluster.
+#[track_caller]
+fn assert_failure(output: (Option<i32>, String), words: &[&str]) {
+    let cluster_terms = ["`peer ", " task", " job", "[sink]"];
+    assert!(!cluster_terms.iter().any(|term| output.1.contains(term)), "{}", output.1);
+    assert_output(output, 1, words);
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_includes_tables_and_stored_programs() {
@@ -137,7 +170,7 @@ fn copy_includes_tables_and_stored_programs() {
     assert_eq!(fs::read_dir(user.home.path()).unwrap().count(), 1, "only .config is left");
 
     // A finished copy is not continued into a target that is in use by now.
-    assert_output(user.copy(&[]), 1, &["--existing-table"]);
+    assert_failure(user.copy(&[]), &["--existing-table"]);
     let known = fs::read_to_string(user.known_servers()).unwrap();
     // Both servers were made from one template, so they have the same certificate.
     let (head, tail) = known.rsplit_once(&certificate).unwrap();
@@ -171,11 +204,11 @@ fn copy_includes_tables_and_stored_programs() {
         "view {}.bytes",
         "procedure {}.disguised",
     ]
-    .map(|object| user.cluster.expand(&format!("Not created: {object}")));
+    .map(|object| user.cluster.expand(object));
     assert_output(
         renamed,
-        0,
-        &[&skipped[0], &skipped[1], &skipped[2], &skipped[3], "8 rows compared"],
+        1,
+        &[&skipped[0], &skipped[1], &skipped[2], &skipped[3], "table 4 0 0"],
     );
     let definer = "SELECT DEFINER FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'quoted'";
     assert_eq!(user.on_target(definer), "me@%");
@@ -229,8 +262,8 @@ fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
         )
     };
     let output = copy(&[]);
-    assert_eq!(created(), "audited,best,harmless,nightly,place,totals", "{output:?}");
-    assert_output(output, 0, &["SELECT ON `mysql`.*", "--allow-stronger-definers"]);
+    assert_eq!(created(), "best,harmless,nightly,place,totals", "{output:?}");
+    assert_output(output, 1, &["SELECT ON `mysql`.*", "--allow-stronger-definers"]);
 
     assert_output(copy(&["--allow-stronger-definers"]), 0, &["SELECT ON `hr`.*"]);
     assert_eq!(
@@ -241,14 +274,14 @@ fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
     // The copying account does not take the place of root.
     user.cluster
         .run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
-    assert_output(copy(&[]), 0, &["me@% would become its definer"]);
+    assert_output(copy(&[]), 1, &["me@% would become its definer"]);
     assert_eq!(created(), "");
 
     // A comparison that could not run has not passed.
     user.cluster.run(&user.target, &["GRANT ALL ON *.* TO me"]);
     user.cluster
         .on_source(&["REVOKE SELECT, UPDATE ON *.* FROM me", "GRANT SELECT ON {}.* TO me"]);
-    assert_output(copy(&[]), 0, &["cannot be compared"]);
+    assert_output(copy(&[]), 1, &["cannot be compared"]);
     assert_eq!(created(), "");
 }
 
@@ -280,7 +313,7 @@ fn definer_on_mariadb_has_the_privileges_of_its_roles_and_of_matching_hosts() {
         "CREATE DEFINER = member PROCEDURE {}.by_role() SELECT 1",
         "CREATE DEFINER = web@localhost PROCEDURE {}.by_host() SELECT 1",
     ]);
-    assert_output(user.copy(&[]), 0, &["SELECT ON `hr`.*", "SELECT ON `pay`.*"]);
+    assert_output(user.copy(&[]), 1, &["SELECT ON `hr`.*", "SELECT ON `pay`.*"]);
     let routines = "SELECT GROUP_CONCAT(name ORDER BY name) FROM mysql.proc WHERE db = '{}'";
     assert_eq!(user.on_target(routines), "harmless,place");
 }
@@ -289,63 +322,48 @@ fn definer_on_mariadb_has_the_privileges_of_its_roles_and_of_matching_hosts() {
 #[ignore = "needs MySQL"]
 fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     let user = CopyUser::new("resumed", &[]);
-    let log = user.home.path().join("log");
-    let mut following = user
-        .command(&user.url(user.target), &["--follow"])
-        .stderr(fs::File::create(&log).unwrap())
-        .spawn()
-        .unwrap();
-    until("it follows", LIMIT, || {
-        let text = fs::read_to_string(&log).unwrap();
-        assert!(following.try_wait().unwrap().is_none(), "{text}");
-        text.contains("Following").then_some(())
+    user.follow_and_kill(|| {
+        user.cluster.on_source(&["CALL {}.place(3)"]);
+        until("the change arrives", LIMIT, || {
+            (user.on_target("SELECT COUNT(*) FROM {}.orders") == "3").then_some(())
+        });
+        let restart = ["--restart", "--existing-table", "truncate"];
+        assert_failure(user.copy(&restart), &["another run is still writing"]);
     });
-    user.cluster.on_source(&["CALL {}.place(3)"]);
-    until("the change arrives", LIMIT, || {
-        (user.on_target("SELECT COUNT(*) FROM {}.orders") == "3").then_some(())
-    });
-    let restart = ["--restart", "--existing-table", "truncate"];
-    assert_output(user.copy(&restart), 1, &["another run is still writing"]);
-    following.kill().unwrap();
-    following.wait().unwrap();
     user.cluster
         .on_source(&["CALL {}.place(4)", "DELETE FROM {}.customers WHERE id = 2"]);
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Eve' WHERE id = 1"]);
-    assert_output(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
+    assert_failure(user.copy(&[]), &["Resuming", "1 row differs"]);
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Ann' WHERE id = 1"]);
     assert_output(user.copy(&["--restart"]), 2, &["--existing-table"]);
 
     // The DDL is a view, because new tables can arrive faster than a job on a busy machine creates them.
-    for write in [
-        "INSERT INTO {}.customers (name) VALUES ('NUMBER')",
-        "CREATE VIEW {}.new_NUMBER AS SELECT 1 AS id",
-    ] {
-        let mut copying = user
-            .command(&user.url(user.target), &[])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (mut number, mut last) = (0, Instant::now());
-        until("the copy of a busy source ends", LIMIT, || {
-            if last.elapsed() > Duration::from_millis(300) {
-                (number, last) = (number + 1, Instant::now());
-                user.cluster.on_source(&[&write.replace("NUMBER", &number.to_string())]);
-            }
-            copying.try_wait().unwrap()
-        });
-        let (code, text) = output_text(&copying.wait_with_output().unwrap());
-        assert!(code == Some(0) && text.contains("still being written"), "{code:?}: {text}");
-        user.cluster.run(&user.target, &["DROP TRIGGER IF EXISTS {}.audited"]);
+    let writes: [(u64, fn(u64) -> String); 2] = [
+        (1000, |n| format!("INSERT INTO customers (name) VALUES ('{n}')")),
+        (100, |n| format!("CREATE VIEW new_{n} AS SELECT 1 AS id")),
+    ];
+    for (pause_ms, write) in writes {
+        let writer = Writer::start(
+            user.cluster.source,
+            &user.cluster.schema.base,
+            Duration::from_millis(pause_ms),
+            write,
+        );
+        assert_failure(user.copy(&["--json"]), &["still being written", r#""equal":false"#]);
+        writer.stop();
     }
+    user.cluster
+        .on_source(&["BEGIN", "INSERT INTO {}.customers (name) VALUES ('a'), ('b')", "ROLLBACK"]);
     user.cluster.on_source(&["DROP VIEW {}.best"]);
     assert_output(
         user.copy(&[]),
         0,
-        &["Resuming", "Created trigger", "is equal", "Only the target has: view"],
+        &["Resuming", "trigger 1 0 0", "is equal", "Only the target has: view"],
     );
+    let counter = "SELECT CAST(AUTO_INCREMENT AS CHAR) FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{}' AND TABLE_NAME = 'customers'";
+    assert_eq!(user.on_target(counter), user.cluster.source_text(counter));
     user.cluster.run(&user.target, &["DROP VIEW {}.best"]);
     assert_eq!(user.difference(), None);
 
@@ -363,16 +381,13 @@ fn idle_source_needs_no_binlog_or_global_privilege() {
         .on_source(&["REVOKE ALL ON *.* FROM me", "GRANT SELECT ON {}.orders TO me"]);
     assert_output(user.copy(&[]), 1, &["lacks SELECT on the whole schema"]);
     user.cluster.on_source(&["GRANT SELECT ON {}.* TO me"]);
-    assert_output(
+    assert_failure(
         user.copy(&[]),
-        0,
-        &[
-            "exact only if",
-            "is equal",
-            "lacks the TRIGGER privilege",
-            "best: the account on the source may not read",
-        ],
+        &["exact only if", "table 3 0 0", "lacks the privilege to list them"],
     );
+    let unseen = ["view", "function", "procedure", "trigger", "event"].map(|kind| format!("--exclude={kind}:*"));
+    let unseen = unseen.each_ref().map(String::as_str);
+    assert_output(user.copy(&unseen), 0, &["Resuming", "is equal on both sides, except"]);
     assert_eq!(user.on_target("SELECT SUM(total) FROM {}.orders"), "9.50");
 
     let output = user.command("-", &[]).output().unwrap();
@@ -459,4 +474,137 @@ fn copy_fills_and_reports_an_unportable_generated_column() {
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("`v`") && text.contains("ordinary"), "{text}");
     assert_eq!(user.cluster.text(&user.target, "SELECT v FROM {}.t"), "1");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn one_run_names_all_missing_privileges() {
+    let user = CopyUser::new("privileges", &[]);
+    for server in [user.cluster.source, user.target] {
+        user.cluster.run(&server, &["REVOKE ALL ON *.* FROM me"]);
+    }
+    let output = user.command(&user.url(user.target), &[]).output().unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    let (on_source, on_target) = text.split_once("on the target, run:").expect(&text);
+    for (server, part) in [(user.cluster.source, on_source), (user.target, on_target)] {
+        let grants: Vec<&str> = part
+            .lines()
+            .map(str::trim)
+            .filter(|line| line.starts_with("GRANT "))
+            .collect();
+        user.cluster.run(&server, &grants);
+    }
+    assert_output(user.copy(&[]), 0, &["is equal on both sides:"]);
+    assert_eq!(user.difference(), None);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn whole_server_is_copied_with_its_accounts() {
+    let source = servers::start_series("8.0", "whole-old", &[]);
+    let user = CopyUser::between("whole", source, servers::start_series("8.4", "whole-new", &[]));
+    user.cluster.on_source(&[
+        "CREATE DATABASE reports",
+        "CREATE DATABASE scratch",
+        "CREATE TABLE scratch.t (id INT) ENGINE = BLACKHOLE",
+        "CREATE ROLE reader",
+        "GRANT SELECT ON {}.* TO reader",
+        "CREATE USER app IDENTIFIED BY 'p@ss/word' DEFAULT ROLE reader",
+        "GRANT PROCESS ON *.* TO app",
+        "GRANT EXECUTE ON PROCEDURE {}.place TO app",
+        "CREATE VIEW reports.priced AS SELECT note = '_price' AS `é` FROM {}.audit",
+    ]);
+    let schemas =
+        "SELECT CAST(COUNT(*) AS CHAR) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME IN ('{}', 'reports', 'scratch')";
+    assert_failure(user.copy_server(&[]), &["scratch.t", "--exclude"]);
+    assert_failure(user.copy_server(&["--exclude", "scrach"]), &["matches nothing"]);
+    let flags = [
+        "--exclude",
+        "scratch",
+        "--users",
+        "--include",
+        "account:app@*",
+        "--include",
+        "account:reader@*",
+    ];
+    let (code, plan) = user.copy_server(&[&flags[..], &["--dry-run"]].concat());
+    assert!(plan.contains("AS <hash>") && !plan.contains("0x"), "{plan}");
+    assert_output((code, plan), 0, &["GRANT PROCESS ON *.* TO `app`@`%`", "table 3 0 0"]);
+    assert_eq!(user.on_target(schemas), "0");
+
+    user.cluster
+        .run(&user.target, &["CREATE ROLE reader", "GRANT SELECT ON hr.* TO reader"]);
+    assert_failure(user.copy_server(&flags), &["account 0", "SELECT ON `hr`.*"]);
+    user.cluster.run(&user.target, &["DROP ROLE reader"]);
+    assert_output(user.copy_server(&flags), 0, &["schema 2 1 0", "view 3 0 0"]);
+    assert_eq!(user.on_target(schemas), "2");
+    assert_eq!(user.difference(), None);
+    for sql in [
+        "SHOW GRANTS FOR app",
+        "SHOW GRANTS FOR reader",
+        "SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'app'",
+    ] {
+        assert_eq!(user.on_target(sql), user.cluster.source_text(sql));
+    }
+    assert_eq!(
+        user.on_target("SELECT DEFAULT_ROLE_USER FROM mysql.default_roles WHERE USER = 'app'"),
+        "reader"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn mariadb_sequences_and_compressed_columns_are_copied() {
+    let [source, target] = ["old", "new"].map(|name| servers::start_series("mariadb-11", name, &[]));
+    let user = CopyUser::between("sequences", source, target);
+    user.cluster.on_source(&[
+        "CREATE DATABASE elsewhere",
+        "CREATE TABLE elsewhere.parent (id INT PRIMARY KEY)",
+        "USE {}",
+        "CREATE SEQUENCE ids START WITH 100 INCREMENT BY 5 CACHE 3",
+        "CREATE TABLE packed (id INT PRIMARY KEY DEFAULT NEXTVAL(ids), v TEXT COMPRESSED, p INT REFERENCES elsewhere.parent (id) ON DELETE CASCADE)",
+        "INSERT INTO packed (v) VALUES (REPEAT('é', 5000)), ('short')",
+        "CREATE ROLE reader",
+        "GRANT SELECT ON {}.* TO reader",
+        "CREATE USER app IDENTIFIED BY 'secret'",
+        "GRANT reader TO app",
+        "SET DEFAULT ROLE reader FOR app",
+    ]);
+    let flags = ["--users", "--include", "account:app@*", "--include", "account:reader@*"];
+    assert_output(user.copy(&flags), 0, &["sequence 1 0 0", "is equal"]);
+    assert_eq!(user.on_target("SELECT CAST(NEXTVAL({}.ids) AS CHAR)"), "115");
+    for sql in [
+        "SELECT COLUMN_TYPE FROM information_schema.COLUMNS WHERE TABLE_NAME = 'packed' AND COLUMN_NAME = 'v'",
+        "SELECT CONCAT(authentication_string, default_role) FROM mysql.user WHERE user = 'app'",
+    ] {
+        assert_eq!(user.on_target(sql), user.cluster.source_text(sql));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn rerun_works_after_a_dropped_schema_and_a_new_server_identity() {
+    let source = servers::start_series("mariadb-11", "rerun-old", &[]);
+    let user = CopyUser::between("rerun", source, servers::start_series("8.4", "rerun-new", &[]));
+    user.follow_and_kill(|| {});
+    user.cluster.run(&user.target, &["DROP DATABASE {}"]);
+    user.follow_and_kill(|| {});
+    // Like its host name, this is part of what identifies a MariaDB server.
+    user.cluster.on_source(&["SET GLOBAL server_id = 4711"]);
+    user.cluster.on_source(&["CALL {}.place(3)"]);
+    assert_output(user.copy(&[]), 0, &["Resuming", "view 2 0 0", "trigger 1 0 0", "is equal"]);
+    assert_eq!(
+        user.on_target("SELECT GROUP_CONCAT(note ORDER BY note) FROM {}.audit"),
+        "1,2,3"
+    );
+
+    // The copy's own trigger is no obstacle. A table that may be in use is changed only with consent.
+    let sync = ["--restart", "--existing-table", "sync"];
+    user.cluster.on_source(&["CALL {}.place(4)"]);
+    assert_output(user.copy(&sync), 0, &["trigger 1 0 0", "is equal"]);
+    user.cluster.run(&user.target, &["DROP DATABASE {}"]);
+    user.follow_and_kill(|| {});
+    user.cluster.run(&user.target, &["DROP TABLE {}.audit"]);
+    assert_failure(user.copy(&[]), &[&sync.join(" ")]);
+    assert_output(user.copy(&sync), 0, &["is equal"]);
 }

@@ -8,6 +8,7 @@ mod generated_columns;
 mod load_data;
 mod parallel_chunks;
 mod protocol;
+mod scans;
 mod server_faults;
 mod source_locks;
 mod table_attributes;

@@ -164,13 +164,12 @@ async fn chunk_from_a_different_server_is_a_retryable_error() {
 #[ignore = "needs MySQL"]
 async fn ddl_during_a_read_discards_the_chunk() {
     let mut fixture = three_ranges("ddl").await;
-    fixture.chunks.begin_read_view().await.expect("opens a view");
+    fixture.begin_read_view().await;
     fixture.write("ALTER TABLE {t} ADD COLUMN w INT, ALGORITHM = COPY").await;
-    let key = fixture.table.key.clone().expect("keyed");
     let range = KeyRange { low: None, high: None };
     let selected = fixture
         .chunks
-        .select_range(&fixture.table, &key, &range, 1 << 20)
+        .select_range(&fixture.table, &range, 1 << 20)
         .await
         .expect("an outcome");
     assert_eq!(selected, peer::mysql::source::chunks::chunk_reader::Selected::Discarded);

@@ -16,7 +16,7 @@ use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
-use support::copy::CopyFixture;
+use support::copy::{CopyFixture, scan_request};
 use support::process_list::awaits_semisync_ack;
 use support::servers::{Server, servers, start};
 use support::target::database;
@@ -259,10 +259,14 @@ async fn server_change_is_detected_after_an_oversized_chunk() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
-async fn server_change_is_detected_before_locking_a_table() {
-    let (mut fixture, _proxy) = switched_mid_chunk("bagswitch", "id INT, v TEXT", &["(1, 'x')"]).await;
-    let error = fixture.chunks.read_keyless(&fixture.table, 1 << 20, true).await;
-    let error = error.expect_err("the lock would be on another server than the view");
+async fn server_change_is_detected_before_a_scan() {
+    let (fixture, _proxy) = switched_mid_chunk("bagswitch", "id INT, v TEXT", &["(1, 'x')"]).await;
+    let request = scan_request(fixture.source.clone(), fixture.chunks.server_uuid(), &fixture.table);
+    let (pieces, _receiver) = tokio::sync::mpsc::channel(1);
+    let error = request
+        .run(pieces)
+        .await
+        .expect_err("the rows would be from another server than the stream");
     assert!(is_of_another_server(&error), "{error}");
 }
 
@@ -274,6 +278,9 @@ async fn server_change_is_detected_on_reconnect() {
     let mut tasks = ChunkTasks::new(fixture.source.clone(), first);
     fixture.discard();
     tasks.start(&mut fixture.interleaver);
-    let error = tasks.next().await.expect_err("the connection leads to another server");
+    let error = tasks
+        .next(fixture.interleaver.copy(), true)
+        .await
+        .expect_err("the connection leads to another server");
     assert!(is_of_another_server(&error), "{error}");
 }

@@ -16,12 +16,15 @@ use peer::mysql::activity::Process;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer::mysql::source::chunks::scan::ScanRequest;
 use peer::mysql::source::session;
 use support::cluster::TestCluster;
+use support::copy::scan_request;
 use support::schema::TestSchema;
 use support::servers::{Server, servers};
 use support::target::database;
 use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 /// The longest lock wait that a job may cause, in seconds.
@@ -230,86 +233,81 @@ async fn slow_table(schema: &TestSchema, columns: &str) -> TableName {
     name
 }
 
-/// Reads all of a table that takes seconds, renames it meanwhile, and returns the outcome of the read.
-async fn rename_while_read(columns: &str) -> ReadOutcome {
-    let schema = TestSchema::new("slowread").await;
-    let name = slow_table(&schema, columns).await;
-    let table = definition(&name).await;
-    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
-    let range = KeyRange { low: None, high: None };
+/// Renames a table while `reading` reads it for seconds, and returns the outcome of the read.
+async fn rename_during<T>(name: &TableName, reading: impl Future<Output = T>) -> T {
     let renaming = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         run_within(WAIT_MAX_SECONDS, &format!("RENAME TABLE {name} TO {name}_old")).await
     };
-    let ((), outcome) = tokio::join!(renaming, reader.read(&table, &range, 1 << 30));
-    outcome.unwrap()
+    tokio::join!(renaming, reading).1
+}
+
+async fn scan_of(table: &TableSchema) -> ScanRequest {
+    let source = database(servers().source);
+    let session = Session::connect(&source).await.unwrap();
+    scan_request(source, session.server_uuid(), table)
+}
+
+/// Returns the number of rows that a scan delivers; `None` if it ends before its last piece.
+async fn scanned_rows(request: ScanRequest) -> Option<usize> {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let counting = async move {
+        let mut rows = 0;
+        loop {
+            if let ReadOutcome::Piece(piece) = receiver.recv().await? {
+                rows += piece.rows.len();
+                if piece.is_last {
+                    return Some(rows);
+                }
+            }
+        }
+    };
+    let (ended, rows) = tokio::join!(request.run(sender), counting);
+    assert!(
+        ended.as_ref().err().is_none_or(|error| error.is_connection_gone()),
+        "{ended:?}"
+    );
+    rows
 }
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn slow_chunk_read_yields_to_a_waiting_statement() {
-    let outcome = rename_while_read("id INT PRIMARY KEY").await;
-    assert_eq!(outcome, ReadOutcome::TooLarge, "fewer rows are read next time");
+    let schema = TestSchema::new("slowread").await;
+    let name = slow_table(&schema, "id INT PRIMARY KEY").await;
+    let table = definition(&name).await;
+    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+    let outcome = rename_during(&name, reader.read(&table, &KeyRange::default(), 1 << 30)).await;
+    assert_eq!(outcome.unwrap(), ReadOutcome::TooLarge, "fewer rows are read next time");
 }
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
-async fn keyless_table_read_yields_to_a_waiting_statement() {
-    let outcome = rename_while_read("id INT").await;
-    assert_eq!(outcome, ReadOutcome::Discarded);
+async fn scan_yields_to_a_waiting_statement() {
+    let schema = TestSchema::new("slowscan").await;
+    let name = slow_table(&schema, "id INT").await;
+    let request = scan_of(&definition(&name).await).await;
+    assert_eq!(rename_during(&name, scanned_rows(request)).await, None);
 }
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn writers_do_not_queue_behind_a_pending_table_lock() {
     let schema = TestSchema::new("longwriter").await;
-    let source = servers().source;
     let bag = keyless_table(&schema).await;
     let table = &bag.name;
-    let mut writer = source.conn().await;
+    let mut writer = servers().source.conn().await;
     writer
         .query_drop(format!("BEGIN; INSERT INTO {table} VALUES (1)"))
         .await
         .unwrap();
-    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
+    let request = scan_of(&bag).await;
     let writing = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (2)")).await
     };
-    let ((), outcome) = tokio::join!(writing, reader.read_keyless(&bag, 1 << 20, true));
-    assert_eq!(outcome.unwrap(), ReadOutcome::Discarded);
-    writer.query_drop("COMMIT").await.unwrap();
-    let outcome = reader.read_keyless(&bag, 1 << 20, true).await.unwrap();
-    assert!(matches!(outcome, ReadOutcome::Rows(read) if read.rows.len() == 2));
-}
-
-#[tokio::test]
-#[ignore = "needs MySQL"]
-async fn keyless_table_is_read_while_a_statement_contains_an_emoji() {
-    support::servers::use_pair("9.7", "9.7");
-    servers().source.start_statement_with_emoji().await;
-    assert_keyless_table_is_read_under_lock().await;
-}
-
-/// With this option and without the Performance Schema, `SHOW PROCESSLIST` returns neither a row nor a warning.
-#[tokio::test]
-#[ignore = "needs MySQL"]
-async fn keyless_table_is_read_when_show_processlist_is_empty() {
-    support::servers::use_pair_with(("9.7", &["--performance-schema-show-processlist=ON"]), "9.7");
-    assert_keyless_table_is_read_under_lock().await;
-}
-
-async fn assert_keyless_table_is_read_under_lock() {
-    let schema = TestSchema::new("lockedread").await;
-    let source = servers().source;
-    let bag = keyless_table(&schema).await;
-    source.run(&[&format!("INSERT INTO {} VALUES (1)", bag.name)]).await;
-    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
-    let outcome = reader.read_keyless(&bag, 1 << 20, true).await.unwrap();
-    assert!(
-        matches!(&outcome, ReadOutcome::Rows(read) if read.rows.len() == 1),
-        "{outcome:?}"
-    );
+    let ((), rows) = tokio::join!(writing, scanned_rows(request));
+    assert!(rows <= Some(1), "the open transaction's row was read");
 }
 
 #[tokio::test]
@@ -318,22 +316,49 @@ async fn frozen_peer_loses_its_table_lock() {
     let schema = TestSchema::new("frozenlock").await;
     let source = servers().source;
     let bag = keyless_table(&schema).await;
-    let table = &bag.name;
-    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
     let holds_lock = |process: &Process| process.state == "User sleep" && process.statement.starts_with("SELECT SLEEP(GREATEST(");
-    let mut reading = Box::pin(reader.read_keyless(&bag, 1 << 20, true));
+    let mut reading = Box::pin(scanned_rows(scan_of(&bag).await));
     // The reader gets no time of the processor from the moment at which it has the lock.
     while source.sessions(holds_lock).await.is_empty() {
         let step = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context)));
         assert!(step.await.is_pending(), "the table was never locked");
         tokio::time::sleep(Duration::from_micros(200)).await;
     }
-    run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (1)")).await;
-    assert_eq!(
-        reading.await.unwrap(),
-        ReadOutcome::Discarded,
-        "the view may be later than the lock"
-    );
+    run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {} VALUES (1)", bag.name)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn scan_of_a_frozen_peer_ends_only_when_a_statement_waits_for_its_table() {
+    let schema = TestSchema::new("frozenscan").await;
+    let name = TableName::new(&schema.base, "big");
+    let source = servers().source;
+    let rows = "SELECT REPEAT('x', 100000) FROM information_schema.COLUMNS LIMIT 500";
+    source
+        .run(&[
+            &format!("CREATE TABLE {name} (v LONGTEXT)"),
+            &format!("INSERT INTO {name} {rows}"),
+        ])
+        .await;
+    let request = scan_of(&definition(&name).await).await;
+    let (sender, mut receiver) = mpsc::channel(1);
+    let mut scanning = Box::pin(request.run(sender));
+    tokio::select! {
+        ended = &mut scanning => panic!("{ended:?}"),
+        view = receiver.recv() => assert!(matches!(view, Some(ReadOutcome::View(_))), "{view:?}"),
+    }
+    // The scan is not polled again. It must outlast the timeout that ends the read of a chunk.
+    let is_scan = |process: &Process| process.statement.contains(&format!("FROM `{}`.`big` WHERE", schema.base));
+    support::wait::until_async("the scan has waited for 3 s", Duration::from_secs(30), || async {
+        let scans = source.sessions(is_scan).await;
+        assert_eq!(scans.len(), 1);
+        source
+            .sessions(|process| is_scan(process) && process.seconds >= 3)
+            .await
+            .pop()
+    })
+    .await;
+    run_within(WAIT_MAX_SECONDS + 1, &format!("ALTER TABLE {name} ADD COLUMN w INT")).await;
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::support::accounts;
 use crate::support::cluster::{LockGuard, TestCluster};
 use crate::support::guard;
 use crate::support::servers::RestoreWritable;
-use crate::support::servers::{self, Dialect, Server};
+use crate::support::servers::{self, Server};
 use crate::support::wait::until;
 
 const READ_ONLY: u16 = 1290;
@@ -43,16 +43,9 @@ fn prepare_switch_with(sites: &TestCluster, file: String, for_objects: bool) {
             });
             for sql in statements.map(|statement| statement["sql"].as_str().unwrap()) {
                 assert!(!sql.contains("GRANT ALL"), "{sql}");
-                // Each version knows one of the two privileges for definers.
-                let is_before_8_2 = ["5.7", "8.0"]
-                    .iter()
-                    .any(|series| sites.servers[site].series().starts_with(series));
+                let is_8_0 = sites.servers[site].series().starts_with("8.0");
                 let dialect = sites.runtime.block_on(sites.servers[site].dialect());
-                let is_too_new = dialect == Dialect::MySql57 && (sql.contains("SET_USER_ID") || sql.contains("SYSTEM_USER"));
-                if accounts::applies_to(sql, dialect)
-                    && !is_too_new
-                    && !sql.contains(if is_before_8_2 { "SET_ANY_DEFINER" } else { "SET_USER_ID" })
-                {
+                if accounts::applies_to(sql, dialect) && (is_8_0 || !sql.contains("SET_USER_ID")) {
                     sites.on_site(
                         site,
                         &[&sql.replace("<password>", &format!("'{}'", accounts::PASSWORD.replace('\'', "''")))],

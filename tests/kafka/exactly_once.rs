@@ -322,6 +322,30 @@ fn transaction_longer_than_the_timeout_resumes_midway() {
 
 #[test]
 #[ignore = "needs Kafka"]
+fn p16_interrupted_keyless_copy_is_revoked_by_a_truncate() {
+    let mut cluster = TestCluster::builder("bag").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 4000);
+    cluster.on_source(&[
+        "ALTER TABLE {}.t DROP PRIMARY KEY, ADD filler BLOB",
+        "UPDATE {}.t SET filler = RANDOM_BYTES(1000)",
+    ]);
+    let file = cluster.kafka_job_file("transaction_timeout = \"3 s\"\ndebezium.truncates = true\n[link]\nrate = \"500 KB/s\"");
+    cluster.try_cli(&["submit", &file]).unwrap();
+    until("a part is committed", LIMIT, || {
+        meta(&cluster, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
+    });
+    crash(&mut cluster, "one");
+    assert_eq!(meta(&cluster, "copy/`{}`.`t`")["is_done"], false);
+    cluster.try_cli(&["set", "{}", "link.rate=0"]).unwrap();
+    until("all rows follow the last truncate", LIMIT, || {
+        let records = cluster.read_topic("{}.{}.t");
+        let truncate = records.iter().rposition(|record| record.value["op"] == "t")?;
+        (records.len() - truncate - 1 == 4000).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs Kafka"]
 fn unsplittable_transaction_is_atomic() {
     let cluster = TestCluster::builder("whole").kafka(Broker::shared()).build();
     cluster.start_kafka_job(&format!(

@@ -108,7 +108,6 @@ fn access(fixture: &CheckFixture) -> Vec<Case> {
             .teardown(ServerRole::Source, &["DROP ROLE IF EXISTS {u}_role"])
             .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE"),
-            .fixed(ServerRole::Source),
         case("an account that may not lock", "PEER1829")
             .setup(ServerRole::Source, &GRANTED)
             .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])

@@ -26,6 +26,7 @@ use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::source::binlog::positions::binlog_end;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer::mysql::source::chunks::scan::ScanRequest;
 use peer::mysql::stages::interleaver::Interleaver;
 
 use super::accounts;
@@ -220,24 +221,26 @@ impl CopyFixture {
         waited.expect("the source has executed what it streamed");
     }
 
+    /// Makes the following reads see the table as it is now.
+    pub async fn begin_read_view(&mut self) {
+        let beginning = self.chunks.session().execute("START TRANSACTION WITH CONSISTENT SNAPSHOT");
+        beginning.await.expect("opens a view");
+    }
+
     /// The same in steps: the view is opened, `meanwhile` runs, then rows and mark are read.
     pub async fn read_with_writes(&mut self, meanwhile: &[&str]) {
         use peer::mysql::source::chunks::chunk_reader::Selected;
         self.await_visibility().await;
-        self.chunks.begin_read_view().await.expect("opens a view");
+        self.begin_read_view().await;
         for statement in meanwhile {
             self.write(statement).await;
         }
-        let (key, range) = (self.table.key.clone().expect("keyed"), self.range());
-        let selected = self
-            .chunks
-            .select_range(&self.table, &key, &range, BYTES_MAX)
-            .await
-            .expect("reads");
+        let range = self.range();
+        let selected = self.chunks.select_range(&self.table, &range, BYTES_MAX).await.expect("reads");
         let Selected::Rows(rows) = selected else {
             panic!("expected rows, found {selected:?}")
         };
-        self.chunks.end_read_view().await.expect("closes the view");
+        self.chunks.session().execute("COMMIT").await.expect("closes the view");
         let high_mark = self.chunks.high_mark().await.expect("a mark");
         let read = ReadRows {
             rows,
@@ -250,6 +253,7 @@ impl CopyFixture {
     /// Forgets the open chunk, as after a read that was of no use.
     pub fn discard(&mut self) {
         self.interleaver.accept_read_outcome(TABLE, ReadOutcome::Discarded);
+        assert!(!self.close());
     }
 
     /// Closes the chunk if its time has come; true: it was emitted.
@@ -261,7 +265,7 @@ impl CopyFixture {
         is_closed
     }
 
-    /// The open chunk of a keyless table was discarded; the next step reopens it.
+    /// Whether the open chunk was discarded; the next step reopens it.
     pub fn is_stale(&mut self) -> bool {
         !self.close() && !self.interleaver.copy().table(TABLE).expect("in the copy").is_open()
     }
@@ -314,6 +318,18 @@ impl CopyFixture {
         let mut sink = Sink::new(&self.table, TransactionSet::default());
         read.rows.into_iter().for_each(|row| sink.insert(row));
         sink
+    }
+}
+
+/// Returns a scan of the whole table, which first locks out its writers.
+pub fn scan_request(source: DatabaseSpec, source_uuid: &str, table: &TableSchema) -> ScanRequest {
+    ScanRequest {
+        source,
+        source_uuid: source_uuid.to_owned(),
+        table: table.clone(),
+        range: KeyRange::default(),
+        after: TransactionSet::default().into(),
+        locked_tables: vec![table.name.clone()],
     }
 }
 

@@ -34,3 +34,4 @@ pub mod sites;
 pub mod target;
 pub mod traffic;
 pub mod wait;
+pub mod writer;

@@ -16,17 +16,22 @@ pub(super) const START_OVER: &str =
     "to make the target equal to the source, whatever it holds, add --restart --existing-table sync";
 
 /// The phrases that have an equivalent, as regular expressions.
-const EQUIVALENTS: [(&str, &str); 7] = [
+const EQUIVALENTS: [(&str, &str); 8] = [
+    (r"`peer restart[^`]*` retries the job", "run the command again"),
     (r"`peer (restart|resume)[^`]*`", "the command again"),
+    (r"`peer resync[^`]*`", "the command with --restart --existing-table sync"),
     (r#"(?:set )?existing_table = "(\w+)""#, "--existing-table $1"),
     (
         r"exclude (the|this) table( from the job)?",
         "leave $1 table out with --exclude",
     ),
-    (r"\bjob `?copy-[\w#-]+`?", "the copy"),
-    (r"\b(the |a )?(source|sink) tasks?\b", "the copy"),
-    (r"\bjob('s)?\b", "copy$1"),
-    (r"\bjobs\b", "copies"),
+    (r" \((source|sink) task on [^)]*\)|; the task moves to [^;.]*", ""),
+    (
+        r"\b(the )?job `?copy-[\w#-]+`?|\b(the |a )?(source|sink) tasks?\b",
+        "the copy",
+    ),
+    // The article distinguishes the word from a table of this name.
+    (r"\b((?i:the|this|a|another|other|failed|running)) (?:job|task)\b", "$1 copy"),
 ];
 /// A clause that names a command of a cluster or a key of a job file.
 const INAPPLICABLE: &str =
@@ -55,7 +60,7 @@ pub(super) fn reworded(text: &str) -> String {
     sentences.filter(|sentence| !sentence.is_empty()).join(". ")
 }
 
-/// Rewords the faults of a job, and adds the options of `peer copy` that address them.
+/// Rewords the faults of a job, and adds the options of `peer copy` that address them. A second call changes nothing.
 pub(super) fn for_copy(mut error: CommandError) -> CommandError {
     let mut hints = Vec::new();
     for fault in &mut error.faults.0 {
@@ -75,6 +80,7 @@ pub(super) fn for_copy(mut error: CommandError) -> CommandError {
         });
     }
     let hints = hints.into_iter().unique().map(|(object, fix)| copy_fault(object, "", fix));
+    let hints: Vec<Fault> = hints.filter(|hint| !error.faults.0.contains(hint)).collect();
     error.faults.0.extend(hints);
     error
 }
@@ -93,5 +99,6 @@ mod tests {
             reworded("exclude the table from the job. Alternatively, run `peer purge JOB --target`"),
             "leave the table out with --exclude"
         );
+        assert_eq!(reworded("the job needs `wiki`.`job`"), "the copy needs `wiki`.`job`");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use crate::cli::copy::CopyCommand;
-use crate::cli::copy::advice::reworded;
+use crate::cli::copy::advice::{START_OVER, copy_fault, reworded};
 use crate::cli::copy::scope::CopyScope;
 use crate::commands::Command;
 use crate::commands::arguments::JobText;
@@ -12,7 +12,7 @@ use crate::commands::job::submit::Submit;
 use crate::core::check::report::CheckLine;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{ExistingTable, JobSpec};
+use crate::core::job::spec::JobSpec;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -32,8 +32,8 @@ pub(super) struct EarlierRun {
     pub name: String,
     /// Whether some of its tables were dropped on the target, so that it cannot resume.
     lacks_tables: bool,
-    /// Whether all tables in scope that the target still has are from that run.
-    owns_tables: bool,
+    /// Whether the target still has any of its tables.
+    has_tables: bool,
 }
 
 impl EarlierRun {
@@ -61,11 +61,11 @@ impl EarlierRun {
             .map(|(_, table)| table)
             .collect();
         let existing = inspect::collations(target, &tables).await?;
-        let (own, others): (Vec<_>, Vec<_>) = tables.iter().partition(|table| own.contains(&table.to_string()));
+        let own: Vec<_> = tables.iter().filter(|table| own.contains(&table.to_string())).collect();
         Ok(Some(Self {
             name: job.trim_end_matches(UNLOGGED_SUFFIX).to_owned(),
             lacks_tables: !own.iter().all(|table| existing.contains_key(table)),
-            owns_tables: !others.iter().any(|table| existing.contains_key(table)),
+            has_tables: own.iter().any(|table| existing.contains_key(table)),
         }))
     }
 }
@@ -88,9 +88,22 @@ pub(super) struct AcceptedJob {
 }
 
 impl JobChoice {
+    pub(super) fn drop_triggers(&mut self) {
+        let sinks = [&mut self.logged, &mut self.unlogged].map(|spec| spec.sink.as_mysql_mut());
+        sinks.into_iter().flatten().for_each(|sink| sink.drop_triggers = true);
+    }
+
     /// Checks the servers, and returns the job to run. An interrupted copy resumes with the job that it started with.
-    pub(super) async fn accept(mut self, peer: &EmbeddedPeer, flags: &CopyCommand) -> Result<AcceptedJob, CommandError> {
+    pub(super) async fn accept(self, peer: &EmbeddedPeer, flags: &CopyCommand) -> Result<AcceptedJob, CommandError> {
         let lacks_tables = self.earlier.as_ref().is_some_and(|earlier| earlier.lacks_tables);
+        if lacks_tables && flags.existing_table.is_none() && self.earlier.is_some_and(|earlier| earlier.has_tables) {
+            let found = "some of its tables were dropped on the target, and others may be in use";
+            return Err(CommandError::failed(copy_fault(
+                "an earlier run cannot be resumed",
+                found,
+                START_OVER,
+            )));
+        }
         let mut notes = Vec::new();
         for spec in [&self.logged, &self.unlogged] {
             if !peer.has_progress(spec).await {
@@ -100,6 +113,10 @@ impl JobChoice {
                 peer.discard_earlier_run(spec).await?;
                 notes.push("The progress of an earlier run is discarded.".to_owned());
                 continue;
+            }
+            if flags.restart || lacks_tables {
+                notes.push("A real run would discard the progress of an earlier run.".to_owned());
+                return AcceptedJob::check(peer, flags, spec.clone(), true, notes).await;
             }
             if flags.follow && spec.source.endpoint.ignores_binlog {
                 return Err(CommandError::usage(
@@ -111,14 +128,6 @@ impl JobChoice {
             }
             notes.push("Resuming the copy that an earlier run began.".to_owned());
             return AcceptedJob::check(peer, flags, spec.clone(), true, notes).await;
-        }
-        if lacks_tables && flags.existing_table.is_none() && self.earlier.is_some_and(|earlier| earlier.owns_tables) {
-            for sink in [&mut self.logged, &mut self.unlogged]
-                .into_iter()
-                .filter_map(|spec| spec.sink.as_mysql_mut())
-            {
-                sink.existing_table = ExistingTable::Sync;
-            }
         }
         let refusal = match AcceptedJob::check(peer, flags, self.logged, false, notes.clone()).await {
             Err(refusal) if !flags.follow => refusal,

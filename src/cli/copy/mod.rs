@@ -14,7 +14,7 @@ mod scope;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::copy::advice::failed;
+use crate::cli::copy::advice::{failed, for_copy};
 use crate::cli::copy::job::{EarlierRun, JobChoice, UNLOGGED_SUFFIX};
 use crate::cli::copy::run::{CopyEnds, CopyRun};
 use crate::cli::copy::scope::{CopyScope, job_pattern};
@@ -96,6 +96,10 @@ impl CopyCommand {
             job.tables.excludes = filter.excludes.iter().filter_map(job_pattern).collect();
             if !filter.includes.is_empty() {
                 job.tables.rules = filter.includes.iter().filter_map(job_pattern).collect();
+                if job.tables.rules.is_empty() {
+                    let found = "no pattern selects tables, and a job copies nothing else";
+                    return Err(CommandError::usage("--include", found, "", "name the tables"));
+                }
             }
             print_job(&job.text_for_cluster()?, is_json);
             return Ok(0);
@@ -105,7 +109,7 @@ impl CopyCommand {
         let outcome = runtime.block_on(Box::pin(self.copy(source, target, is_json)));
         // Do not wait for the tasks, because a write to standard output blocks for as long as the reader is stalled.
         runtime.shutdown_background();
-        outcome
+        outcome.map_err(for_copy)
     }
 
     fn check_flags(&self, source: &DatabaseUrl, target: &DatabaseUrl) -> Result<(), CommandError> {
@@ -210,8 +214,8 @@ impl CopyCommand {
             session.close().await;
             ends.target = Some(database);
         }
-        let jobs = self.jobs(job, &name, &scope);
-        let secrets = jobs.iter().flat_map(|job| {
+        let [logged, unlogged] = self.jobs(job, &name, &scope);
+        let secrets = [&logged, &unlogged].into_iter().flat_map(|job| {
             [
                 (job.secret("source"), source_password.clone()),
                 (job.secret("target"), target_password.clone()),
@@ -221,8 +225,8 @@ impl CopyCommand {
             None if self.follow => return Err(CommandError::usage("--follow", "no table is selected", "", "remove the flag")),
             None => None,
             Some(_) => Some(JobChoice {
-                logged: jobs[0].spec()?,
-                unlogged: jobs[1].spec()?,
+                logged: logged.spec()?,
+                unlogged: unlogged.spec()?,
                 earlier,
             }),
         };

@@ -12,6 +12,7 @@ use crate::mysql::objects::programs::ListedProgram;
 use crate::mysql::objects::{listing, programs, sequences};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::tables::triggers::triggers;
 use crate::mysql::sink::tables::{counters, create};
 use crate::mysql::source::{session, tables};
 
@@ -80,22 +81,48 @@ impl<'a> ObjectCopier<'a> {
     /// Copies the accounts, and the programs of these kinds. Accounts come first because they may be definers, and their grants last
     /// because they may name the programs.
     pub(super) async fn copy_accounts_and_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
-        // An account's default roles must exist, so the accounts that fail are tried again after all others.
-        for is_last_round in [false, true] {
-            for account in &self.scope.accounts {
-                if let (Err(reason), true) = (result_of(account.create(&mut self.target).await)?, is_last_round) {
-                    self.scope.inventory.record(&account.item(), Err(reason));
-                }
+        let mut refused = Vec::new();
+        for account in self.scope.pending_accounts() {
+            match result_of(account.check_target(&mut self.source, &mut self.target).await)? {
+                Err(reason) => self.scope.inventory.record(&account.item(), Err(reason)),
+                Ok(_) if result_of(account.create(&mut self.target).await)?.is_err() => refused.push(account),
+                Ok(_) => {}
+            }
+        }
+        // An account's default roles may not have existed at the first attempt.
+        for account in refused {
+            if let Err(reason) = result_of(account.create(&mut self.target).await)? {
+                self.scope.inventory.record(&account.item(), Err(reason));
             }
         }
         self.copy_programs(kinds).await?;
-        for account in &self.scope.accounts {
-            if self.scope.inventory.is_pending(&account.item()) {
-                let result = result_of(account.grant(&mut self.target).await)?;
-                self.scope.inventory.record(&account.item(), result);
-            }
+        for account in self.scope.pending_accounts() {
+            let result = result_of(account.grant(&mut self.target).await)?;
+            self.scope.inventory.record(&account.item(), result);
         }
         Ok(())
+    }
+
+    /// Whether the tables in scope have triggers on the target, and all of them are copies of the source's.
+    pub(super) async fn has_only_copied_triggers(&mut self) -> Result<bool, Error> {
+        let scope = &*self.scope;
+        let tables = scope
+            .tables()
+            .map(|table| scope.target_table(&table.name.schema, &table.name.table));
+        let found = triggers(&mut self.target, &tables.collect::<Vec<_>>()).await?;
+        let mut copier = ProgramCopier::new(&mut self.source, &mut self.target, scope.renamed.as_deref(), false).await?;
+        for trigger in &found {
+            let is_original = |program: &&ListedProgram| {
+                program.item().kind == ItemKind::Trigger
+                    && program.object.name == trigger.name
+                    && scope.target_schema(&program.object.scope) == trigger.table.schema
+            };
+            match scope.programs().find(is_original) {
+                Some(original) if copier.is_copied(original).await? => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(!found.is_empty())
     }
 
     /// Creates all triggers if nothing has failed, and otherwise none, because a later run could not write to a table that has one.

@@ -25,7 +25,7 @@ use crate::commands::job::check;
 use crate::commands::text::{WIDTH_DEFAULT, duration_ms, plural, wrapped};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::JobPhase;
-use crate::core::inventory::{ItemKind, ItemOutcome};
+use crate::core::inventory::{ItemKind, ItemOutcome, UNLISTED};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::verify::report::{TableResult, VerifyReport};
 use crate::mysql::source::binlog::positions::executed_in_every_form;
@@ -88,7 +88,11 @@ impl<'a> CopyRun<'a> {
             let inventory = &self.scope.inventory;
             let text = format!("{}Nothing was copied, because of --dry-run.", report::plan_text(inventory));
             self.print(&text, &json!({ "binlog": self.result.uses_binlog, "inventory": inventory }));
-            return if inventory.has_failed() { Err(self.failure()) } else { Ok(()) };
+            return match self.scope.missing_privileges.clone() {
+                _ if inventory.has_failed() => Err(self.failure()),
+                Some(missing) => Err(CommandError::failed(missing)),
+                None => Ok(()),
+            };
         }
         self.has_begun = true;
         if let Some(mut objects) = self.objects().await? {
@@ -125,7 +129,15 @@ impl<'a> CopyRun<'a> {
     }
 
     /// Checks the job, and prints its warnings.
-    async fn accept(&mut self, choice: JobChoice) -> Result<AcceptedJob, CommandError> {
+    async fn accept(&mut self, mut choice: JobChoice) -> Result<AcceptedJob, CommandError> {
+        let may_replace = choice.earlier.is_some() || self.flags.existing_table.is_some();
+        if may_replace && let Some(mut objects) = self.objects().await? {
+            // They would fire for the copied rows, and are created again at the end.
+            if objects.has_only_copied_triggers().await.map_err(failed)? {
+                choice.drop_triggers();
+            }
+            objects.close().await;
+        }
         let job = choice.accept(self.peer, self.flags).await.map_err(|refusal| {
             let mut refusal = for_copy(refusal);
             refusal.faults.0.extend(self.scope.missing_privileges.clone());
@@ -144,19 +156,14 @@ impl<'a> CopyRun<'a> {
         for sentence in report::details(&self.scope.inventory, ItemOutcome::Failed) {
             self.print_message(&sentence);
         }
-        if let Some(missing) = self
-            .scope
-            .missing_privileges
-            .as_ref()
-            .filter(|_| self.flags.dry_run || self.scope.inventory.has_failed())
-        {
+        if let Some(missing) = self.scope.missing_privileges.as_ref().filter(|_| !self.flags.dry_run) {
             self.progress.println(&missing.to_string());
         }
-        if !self.scope.accounts.is_empty() {
-            self.print_message("These accounts are to be created, each with its password from the source:");
+        let accounts = self.scope.pending_accounts();
+        if !accounts.is_empty() {
+            self.print_message("These accounts are to be created (password hashes are not shown):");
         }
-        self.scope
-            .accounts
+        accounts
             .iter()
             .for_each(|account| self.progress.println(&account.to_string()));
     }
@@ -196,7 +203,7 @@ impl<'a> CopyRun<'a> {
             .watch(spec, comparing, |_| false)
             .await?
             .expect("only the comparison ends the wait");
-        self.record_comparison(report.map_err(|fault| for_copy(CommandError::failed(fault)))?);
+        self.record_comparison(report.map_err(CommandError::failed)?);
         Ok(())
     }
 
@@ -238,9 +245,7 @@ impl<'a> CopyRun<'a> {
             .watch(spec, applying, |_| false)
             .await?
             .expect("only the job's progress ends the wait");
-        Ok(last
-            .map_err(for_copy)?
-            .is_some_and(|gtid| !self.scope.executed.contains(&gtid)))
+        Ok(last?.is_some_and(|gtid| !self.scope.executed.contains(&gtid)))
     }
 
     async fn is_source_written(&mut self, spec: Option<&JobSpec>) -> Result<bool, CommandError> {
@@ -261,8 +266,8 @@ impl<'a> CopyRun<'a> {
     async fn finish(&mut self, spec: Option<&JobSpec>) -> Result<(), CommandError> {
         use ItemKind::{Event, Function, Procedure, View};
         let is_following = self.flags.follow;
-        let has_tables = !self.result.is_source_written && !self.has_failed(ItemKind::Table);
-        if has_tables && let Some(mut objects) = self.objects().await? {
+        let are_tables_equal = !self.result.is_source_written && !self.has_failed(ItemKind::Table);
+        if are_tables_equal && let Some(mut objects) = self.objects().await? {
             let kinds: &[ItemKind] = if is_following {
                 &[Function, Procedure, View]
             } else {
@@ -276,7 +281,7 @@ impl<'a> CopyRun<'a> {
         if !is_following && !self.result.is_source_written {
             self.result.is_source_written = self.is_source_written(spec).await?;
         }
-        if has_tables && !is_following && !self.result.is_source_written {
+        if are_tables_equal && !is_following && !self.result.is_source_written {
             // Stop the job before any triggers are created, so that they do not fire for replicated rows.
             if let Some(spec) = spec {
                 self.peer.stop_job(spec).await?;
@@ -284,11 +289,13 @@ impl<'a> CopyRun<'a> {
             self.copy_final_objects().await?;
         }
         if !is_following {
-            self.scope.inventory.close(match (self.result.is_source_written, has_tables) {
-                (true, _) => "the source is still being written",
-                (false, false) => "left for a run in which all tables are equal",
-                (false, true) => "triggers are created only when everything else is verified",
-            });
+            self.scope
+                .inventory
+                .close(match (self.result.is_source_written, are_tables_equal) {
+                    (true, _) => "the source is still being written",
+                    (false, false) => "left for a run in which all tables are equal",
+                    (false, true) => "triggers are created only when everything else is verified",
+                });
         }
         let inventory = &self.scope.inventory;
         for sentence in [ItemOutcome::Verified, ItemOutcome::Failed]
@@ -299,13 +306,13 @@ impl<'a> CopyRun<'a> {
         }
         let mut text = self.result.text(inventory, &self.ends.subject);
         let mut json = self.result.json(inventory);
-        if is_following && has_tables {
+        if is_following && are_tables_equal {
             text +=
                 "\nThe tables showed no difference. Triggers, events and counters are copied by a final run without --follow.";
             json["equal"] = false.into();
         }
         self.print(&text, &json);
-        if self.result.is_equal(inventory) || is_following && has_tables {
+        if self.result.is_equal(inventory) || is_following && are_tables_equal {
             Ok(())
         } else {
             Err(self.failure())
@@ -353,16 +360,14 @@ impl<'a> CopyRun<'a> {
             )
         } else {
             let failed: Vec<_> = self.scope.inventory.with_outcome(ItemOutcome::Failed).collect();
-            let example = failed
-                .iter()
-                .find(|item| item.name.kind != ItemKind::Trigger)
-                .or(failed.first());
-            let example = example.map(|item| item.name.pattern()).unwrap_or_default();
+            let excludable = failed.iter().filter(|item| item.name.schema != UNLISTED);
+            let alternative = match excludable.min_by_key(|item| item.name.kind == ItemKind::Trigger) {
+                Some(item) => format!("leave items out, as with --exclude '{}'", item.name.pattern()),
+                None => "name each schema with --include".to_owned(),
+            };
             (
                 format!("{} could not be verified", plural(failed.len() as u64, "item")),
-                format!(
-                    "correct the causes above and run the same command again, or leave items out, as with --exclude '{example}'"
-                ),
+                format!("correct the causes above and run the same command again, or {alternative}"),
             )
         };
         let mut error = CommandError::failed(copy_fault("the copy is incomplete", &found, &fix));
@@ -385,7 +390,8 @@ impl<'a> CopyRun<'a> {
         };
         match outcome {
             Some(Ok(())) => Ok(0),
-            Some(Err(mut error)) => {
+            Some(Err(error)) => {
+                let mut error = for_copy(error);
                 if self.has_begun && error.faults.0.iter().all(|fault| fault.code != ErrorCode::CopyFailed) {
                     let fix = match self.ends.kind {
                         UrlKind::Mysql => &format!("correct the cause, then run the same command to continue; {START_OVER}"),
@@ -434,7 +440,7 @@ impl<'a> CopyRun<'a> {
             }
             status.name.clone_from(&self.ends.subject);
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
-                return Err(for_copy(CommandError::failed(watch::stall_faults(&status))));
+                return Err(CommandError::failed(watch::stall_faults(&status)));
             }
             if let Some(error) = status
                 .errors

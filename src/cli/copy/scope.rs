@@ -14,7 +14,7 @@ use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
-use crate::mysql::objects::account_copy::AccountScript;
+use crate::mysql::objects::account_copy::{AccountScript, SourceAccounts};
 use crate::mysql::objects::listing::{self, ListedTable, Listing};
 use crate::mysql::objects::privileges::CopyNeeds;
 use crate::mysql::objects::programs::ListedProgram;
@@ -31,13 +31,15 @@ pub(super) struct CopyScope {
     /// The target's schema, if it has another name than the source's.
     pub renamed: Option<String>,
     pub listing: Listing,
-    pub accounts: Vec<AccountScript>,
+    /// `None` unless accounts are copied.
+    all_accounts: Option<SourceAccounts>,
     /// The source's transactions when the copy began.
     pub executed: TransactionSet,
     pub was_written_recently: bool,
     /// The `GRANT` statements for all privileges that the two accounts lack; `None` if there are none.
     pub missing_privileges: Option<Fault>,
     filter: ItemFilter,
+    is_whole_server: bool,
 }
 
 impl CopyScope {
@@ -66,29 +68,30 @@ impl CopyScope {
         let schemas: Vec<String> = selected.map(|(item, _)| item.schema.clone()).collect();
         let listing = Listing::read(source, &grants, &schemas).await.map_err(failed)?;
         items.extend(listing.items());
-        let mut accounts = Vec::new();
+        let mut all_accounts = None;
         match target.as_deref_mut() {
             None => items.retain(|(item, _)| matches!(item.kind, ItemKind::Schema | ItemKind::Table)),
             Some(_) if flags.users && !grants.has("SELECT", "mysql") => {
                 items.push((ItemName::new(ItemKind::Account, "", UNLISTED), None))
             }
-            Some(target) if flags.users => accounts = AccountScript::read_all(source, target).await.map_err(failed)?,
+            Some(target) if flags.users => all_accounts = Some(SourceAccounts::read(source, target).await.map_err(failed)?),
             Some(_) => {}
         }
-        items.extend(accounts.iter().map(|account| (account.item(), None)));
+        let accounts = all_accounts.iter().flat_map(SourceAccounts::scripts);
+        items.extend(accounts.map(|account| (account.item(), None)));
         let inventory = CopyInventory::new(items, &filter);
-        accounts.retain(|account| inventory.is_pending(&account.item()));
         let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(failed)?;
         let mut scope = Self {
             inventory,
             schemas,
             renamed: renamed.map(str::to_owned),
             listing,
-            accounts,
+            all_accounts,
             executed,
             was_written_recently: false,
             missing_privileges: None,
             filter,
+            is_whole_server: schema.is_none(),
         };
         let last_write = scope.tables().filter_map(|table| table.written_at).max();
         scope.was_written_recently = last_write.is_some_and(|at| Some(at + RECENT_WRITE_S) >= now);
@@ -138,25 +141,31 @@ impl CopyScope {
             let found = format!("the source's account lacks SELECT on the whole schema {unreadable}").into();
             return Err(CommandError::failed(Fault { found, ..missing }));
         }
-        match self.filter.unmatched(&self.inventory).first() {
-            None => Ok(()),
-            Some(pattern) => Err(CommandError::failed(Fault::new(
-                ErrorCode::NoTableSelected,
+        let (object, found, fix) = match self.filter.unmatched(&self.inventory).first() {
+            Some(pattern) => (
                 format!("pattern `{pattern}`"),
-                "it matches nothing on the source",
-                "",
-                "correct the pattern; it has the form [KIND:]SCHEMA[.NAME], or [KIND:]NAME if the URL names a schema",
-            ))),
-        }
+                "it matches nothing that can be copied",
+                "correct the pattern; it has the form [KIND:]SCHEMA[.NAME], or [KIND:]NAME if the URL names a schema; triggers and \
+                 counters are copied only with their tables",
+            ),
+            None if self.inventory.selected().next().is_none() => (
+                "source".to_owned(),
+                "it has no user schema, or all are excluded",
+                "check the URL and the patterns",
+            ),
+            None => return Ok(()),
+        };
+        let fault = Fault::new(ErrorCode::NoTableSelected, object, found, "", fix);
+        Err(CommandError::failed(fault))
     }
 
-    fn record_known_failures(&mut self, has_sequences: bool) {
+    fn record_known_failures(&mut self, is_target_mariadb: bool) {
         let selected: Vec<ItemName> = self.inventory.selected().cloned().collect();
         for item in selected {
             let reason = match item.kind {
                 _ if item.is_unlisted() => "the source's account lacks the privilege to list them",
                 ItemKind::Package => "packages are not supported; create it on the target yourself",
-                ItemKind::Sequence if !has_sequences => "MySQL has no sequences",
+                ItemKind::Sequence if !is_target_mariadb => "MySQL has no sequences",
                 _ => continue,
             };
             self.inventory.record(&item, Err(reason.to_owned()));
@@ -187,6 +196,12 @@ impl CopyScope {
         self.programs_of(&self.listing)
     }
 
+    pub(super) fn pending_accounts(&self) -> Vec<AccountScript> {
+        let accounts = self.all_accounts.iter().flat_map(SourceAccounts::scripts);
+        let pending = accounts.filter(|account| self.inventory.is_pending(&account.item()));
+        pending.cloned().collect()
+    }
+
     /// Returns the target's name for a schema of the source.
     pub(super) fn target_schema<'a>(&'a self, schema: &'a str) -> &'a str {
         self.renamed.as_deref().unwrap_or(schema)
@@ -199,6 +214,19 @@ impl CopyScope {
     /// Lists the source again, and returns whether an item was created, dropped or redefined. If `checks_rows`, also returns true if
     /// the server reports a later write to a table.
     pub(super) async fn has_changed(&self, source: &mut Session, checks_rows: bool) -> Result<bool, Error> {
+        if self.is_whole_server {
+            let is_new = |schema: &String| {
+                !self.schemas.contains(schema) && self.filter.selects(&ItemName::new(ItemKind::Schema, schema, ""), None)
+            };
+            if listing::user_schemas(source).await?.iter().any(is_new) {
+                return Ok(true);
+            }
+        }
+        if let Some(known) = &self.all_accounts
+            && known.has_changed(source).await?
+        {
+            return Ok(true);
+        }
         let grants = Grants::read(source).await?;
         let now = Listing::read(source, &grants, &self.schemas).await?;
         let names = |listing: &Listing| {

@@ -231,6 +231,16 @@ impl CopyState {
         self.tables.values().any(CopyTable::holds_stream)
     }
 
+    /// Returns the unfinished tables whose scans must begin at the same moment as this table's. Otherwise, a cascade between the two
+    /// moments would restart them again.
+    pub fn scanned_together(&self, id: SchemaId) -> Vec<SchemaId> {
+        let is_rescanned = |id: &SchemaId| {
+            let table = self.tables.get(id);
+            table.is_some_and(|table| table.keeps_restarting() && table.has_unread_rows())
+        };
+        self.family.cycle(id).filter(is_rescanned).collect()
+    }
+
     /// Returns the table, and the tables of the copy from which a change may cascade to it.
     pub fn with_ancestors(&self, id: SchemaId) -> Vec<TableName> {
         let is_related = |other: SchemaId| other == id || self.family.children(other).any(|child| child == id);

@@ -131,7 +131,6 @@ impl Model {
             self.copy.discard_unusable();
         }
         self.passed += 1;
-        self.copy.commit(&at(self.passed));
         self.check();
     }
 

@@ -3,12 +3,13 @@
 
 use super::*;
 use crate::core::apply::net_effect::tests::table_with_key;
-use crate::core::copy::table_copy::KeyState;
+use crate::core::copy::table_copy::{KeyState, ScanPiece, ScanView};
 use crate::core::row::change::Row;
 use crate::core::row::key::compare;
 use crate::core::row::layout::RowLayout;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::position::is_at_or_after;
+use crate::core::stream::transaction_set::TransactionSet;
 
 pub(crate) const TABLE: SchemaId = SchemaId(0);
 
@@ -195,24 +196,15 @@ fn discarded_chunk_is_reread_from_same_cursor() {
 }
 
 #[test]
-fn discard_halves_chunk_and_counts_retry() {
+fn oversized_chunk_is_halved_and_stale_chunk_is_scanned() {
     let mut state = copy_state(true, None);
-    let sizes = [
-        (DiscardReason::TooLarge, 500, 0),
-        (DiscardReason::Invalid, 250, 1),
-        (DiscardReason::Cascaded, 125, 2),
-    ];
-    for (reason, rows, retries) in sizes {
+    for (reason, rows, needs_scan) in [(DiscardReason::TooLarge, 500, false), (DiscardReason::Stale, 4000, true)] {
         state.open(TABLE, Some(key(20)));
         state.mark_unusable(TABLE, reason);
         assert_eq!(state.discard_unusable(), [(TABLE, reason)]);
         let table = state.table(TABLE).expect("in the copy");
-        assert_eq!((table.chunk_rows(0), table.retries()), (rows, retries));
+        assert_eq!((table.chunk_rows(0), table.needs_scan()), (rows, needs_scan));
     }
-    state.open(TABLE, Some(key(20)));
-    state.put_rows(TABLE, read(vec![row(12, 1)], 5));
-    only_chunk(state.close(&at(5)).expect("rows fit"));
-    assert_eq!(state.table(TABLE).map(CopyTable::retries), Some(0));
 }
 
 #[test]
@@ -235,59 +227,76 @@ fn file_numbers_compare_as_numbers() {
     assert!(!is_at_or_after(&position("", 0), &position("b.000001", 4)));
 }
 
-#[test]
-fn keyless_table_changed_during_read_is_stale() {
-    let mut state = copy_state(false, None);
-    state.open(TABLE, None);
-    assert!(state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit").is_empty());
-    state.commit(&at(3));
-    state.put_rows(TABLE, read(vec![row(1, 1)], 5));
-    assert_eq!(state.close(&at(5)).expect("rows fit"), []);
-    assert_eq!(state.discard_unusable(), [(TABLE, DiscardReason::Stale)]);
+const SERVER: &str = "00000000-0000-0000-0000-000000000001";
+
+fn begin(state: &mut CopyState, number: u64) {
+    state.begin(&TransactionId::parse(&format!("{SERVER}:{number}")).expect("a GTID"));
+}
+
+/// Opens a scan that includes the transactions up to 3, and ends before position 5.
+fn open_scan(state: &mut CopyState, id: SchemaId, high: Option<Key>) {
+    state.open(id, high);
+    assert!(state.holds_stream());
+    state.table_mut(id).expect("in the copy").put_view(ScanView {
+        visible: TransactionSet::parse(&format!("{SERVER}:1-3")).expect("a set"),
+        high_mark: at(5),
+    });
+}
+
+fn send_piece(state: &mut CopyState, id: SchemaId, rows: Vec<Row>, is_last: bool) -> Chunk {
+    assert!(state.holds_stream());
+    let next_number = None;
+    state.table_mut(id).expect("in the copy").put_piece(ScanPiece {
+        rows,
+        is_last,
+        next_number,
+    });
+    only_chunk(state.close(&at(5)).expect("rows fit"))
 }
 
 #[test]
-fn locked_keyless_read_skips_included_changes() {
+fn scan_is_stale_after_a_change_that_it_may_not_include() {
+    for (number, expected) in [(3, None), (4, Some(DiscardReason::Stale))] {
+        let mut state = copy_state(false, None);
+        open_scan(&mut state, TABLE, None);
+        begin(&mut state, number);
+        assert_eq!(state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit"), []);
+        assert_eq!(state.table(TABLE).and_then(CopyTable::discard_reason), expected);
+    }
+}
+
+#[test]
+fn stream_waits_from_the_high_mark_to_the_last_piece() {
     let mut state = copy_state(false, None);
-    state.open(TABLE, None);
-    state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit");
-    state.commit(&at(3));
-    state.route(vec![insert(1, 1)], &LocalOrder).expect("rows fit");
-    state.commit(&at(6));
-    state.put_rows(
-        TABLE,
-        ReadRows {
-            is_locked: true,
-            ..read(vec![row(1, 1)], 5)
-        },
+    open_scan(&mut state, TABLE, None);
+    for (position, holds_stream) in [(4, false), (5, true)] {
+        assert_eq!(state.close(&at(position)).expect("rows fit"), []);
+        assert_eq!(state.holds_stream(), holds_stream);
+    }
+    assert!(!send_piece(&mut state, TABLE, vec![row(1, 1)], false).is_last);
+    assert!(send_piece(&mut state, TABLE, vec![row(1, 1)], true).is_last);
+    assert!(state.is_done() && !state.holds_stream());
+}
+
+#[test]
+fn scan_of_a_child_survives_the_cascades_that_it_includes() {
+    let mut state = parent_and_child(None, Some(Some(5)));
+    state.open(CHILD, Some(key(9)));
+    state.route(vec![cascade(delete(1, 1))], &LocalOrder).expect("rows fit");
+    state.discard_unusable();
+    open_scan(&mut state, CHILD, Some(key(9)));
+    begin(&mut state, 3);
+    state.route(vec![cascade(delete(2, 1))], &LocalOrder).expect("rows fit");
+    assert_eq!(state.close(&at(5)).expect("rows fit"), []);
+    let bounds = |chunk: Chunk| (chunk.low, chunk.high);
+    assert_eq!(
+        bounds(send_piece(&mut state, CHILD, vec![row(6, 1)], false)),
+        (Some(key(5)), Some(key(6)))
     );
     assert_eq!(
-        only_chunk(state.close(&at(6)).expect("rows fit")).rows,
-        [row(1, 1), row(1, 1)]
+        bounds(send_piece(&mut state, CHILD, Vec::new(), true)),
+        (Some(key(6)), Some(key(9)))
     );
-}
-
-#[test]
-fn delete_of_unseen_keyless_row_makes_chunk_stale() {
-    // The read view returns JSON as text, while the stream carries binary JSON. If the row were kept, it would stay on the
-    // target forever.
-    for change in [delete(1, 2), update((1, 2), (1, 3))] {
-        for is_locked in [false, true] {
-            let mut state = copy_state(false, None);
-            state.open(TABLE, None);
-            state.route(vec![change.clone()], &LocalOrder).expect("rows fit");
-            state.commit(&at(6));
-            state.put_rows(
-                TABLE,
-                ReadRows {
-                    is_locked,
-                    ..read(vec![row(1, 1)], 5)
-                },
-            );
-            assert_eq!(state.close(&at(6)).expect("rows fit"), []);
-            assert_eq!(state.discard_unusable(), [(TABLE, DiscardReason::Stale)]);
-        }
-    }
 }
 
 #[test]
@@ -371,7 +380,7 @@ fn cascade_invalidates_open_child_chunk() {
         "the target's engine does the same to rows 1 to 5"
     );
     assert_eq!(copy.close(&at(2)).unwrap(), [], "what was read may be gone");
-    assert_eq!(copy.discard_unusable(), [(CHILD, DiscardReason::Cascaded)]);
+    assert_eq!(copy.discard_unusable(), [(CHILD, DiscardReason::Stale)]);
     assert!(!copy.table(CHILD).unwrap().is_open());
 }
 

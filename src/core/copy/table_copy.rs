@@ -26,6 +26,8 @@ use crate::core::table::schema::{SchemaId, TableSchema};
 const CHUNK_HELD_MAX: u64 = 12 << 20;
 /// After this many restarts, a table is read by a single scan, which no change can restart.
 const RESTARTS_BEFORE_SCAN: u32 = 2;
+/// After this many consecutive retries, writers are locked out for the moment at which a scan begins.
+const RETRIES_BEFORE_LOCK: u32 = 5;
 /// The range of a scan is this many times that of a chunk, because a scan takes longer to begin and needs no more memory.
 const CHUNKS_PER_SCAN: u64 = 8;
 
@@ -333,6 +335,11 @@ impl CopyTable {
         self.retries
     }
 
+    /// Whether changes are so frequent that the next scan should begin under a lock.
+    pub fn needs_lock(&self) -> bool {
+        self.retries >= RETRIES_BEFORE_LOCK
+    }
+
     /// Marks the open chunk as unusable. Does nothing if no chunk is open.
     pub fn mark_unusable(&mut self, reason: DiscardReason) {
         if let Some(open) = &mut self.open {
@@ -379,6 +386,10 @@ impl CopyTable {
                 self.was_too_large = true;
             }
             DiscardReason::Stale => {
+                // If the server sorts the range before it sends a row, the lock may end too early.
+                if self.needs_lock() {
+                    self.size = self.size.halved();
+                }
                 self.retries += 1;
                 self.was_stale = true;
             }

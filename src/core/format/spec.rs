@@ -56,6 +56,15 @@ impl RecordSpec {
         self.active_debezium()?.heartbeat_ms.map(Duration::from_millis)
     }
 
+    /// Whether consumers are told when a table is emptied.
+    pub fn writes_truncates(&self) -> bool {
+        match self.format {
+            RecordFormat::DebeziumJson => self.debezium.truncates,
+            RecordFormat::CanalJson => self.canal.schema_changes,
+            _ => false,
+        }
+    }
+
     pub fn heartbeat_topic(&self) -> String {
         format!("__debezium-heartbeat.{}", self.topic_prefix)
     }

@@ -46,6 +46,8 @@ pub enum ResyncAction {
     Complete(SchemaId),
     /// All held chunks of the table were dropped. It must be read again after this key, or from its first row.
     Rewind(SchemaId, Option<Key>),
+    /// The table has no key, and more identical rows than can be compared.
+    Refuse(SchemaId),
 }
 
 /// What is known about a row on the target.
@@ -299,6 +301,7 @@ impl HeldTable {
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.phase == Phase::Compared) {
             if chunk.is_outdated {
                 self.chunks.clear();
+                self.pass = KeylessPass::default();
                 self.rewinds += 1;
                 actions.push(ResyncAction::Rewind(id, chunk.chunk.low));
             } else {
@@ -394,6 +397,9 @@ impl HeldChunks {
         let mut of_all_rows = None;
         if !table.hasher.has_key() {
             table.pass.add(rows);
+            if table.pass.is_overfull() {
+                return Ok(vec![ResyncAction::Refuse(chunk.table)]);
+            }
             if !chunk.is_last {
                 return Ok(Vec::new());
             }
@@ -452,10 +458,15 @@ impl HeldChunks {
                 let oversized = table.chunks.iter_mut().filter(|chunk| chunk.bytes > chunk.bytes_max);
                 oversized.for_each(HeldChunk::mark_outdated);
             }
+            if let (Change::Partial { .. }, Some(table)) = (change.plain(), self.tables.get_mut(&change.table())) {
+                table.pass.record_unknown_change();
+            }
             if matches!(change, Change::Cascade(_)) {
                 for child in self.cascades.children(change.table()) {
-                    let chunks = self.tables.get_mut(&child).into_iter().flat_map(|table| &mut table.chunks);
-                    chunks.for_each(HeldChunk::mark_outdated);
+                    if let Some(table) = self.tables.get_mut(&child) {
+                        table.chunks.iter_mut().for_each(HeldChunk::mark_outdated);
+                        table.pass.record_unknown_change();
+                    }
                 }
             }
         }

@@ -14,6 +14,8 @@ use crate::core::stream::resync_step::RowHash;
 const BUCKETS: usize = 1 << 16;
 /// Memory for the rows of one pass.
 const HELD_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 32 << 20 };
+/// Memory for the rows of one bucket, which cannot be divided. Only identical rows can fill it.
+const BUCKET_BYTES_MAX: u64 = 128 << 20;
 /// Memory for a held row in addition to `Row::memory_bytes`.
 const ROW_OVERHEAD_BYTES: u64 = 128;
 
@@ -21,6 +23,8 @@ const ROW_OVERHEAD_BYTES: u64 = 128;
 pub(super) struct KeylessPass {
     /// The buckets that may still differ; `None` as long as all rows have fitted in memory.
     pending: Option<Bytes>,
+    /// Whether a row that differs may have moved to a bucket that is not pending.
+    may_have_moved: bool,
     /// Only rows of buckets below this number are held.
     limit: usize,
     rows: Vec<(RowHash, Row)>,
@@ -34,6 +38,7 @@ impl Default for KeylessPass {
     fn default() -> Self {
         Self {
             pending: None,
+            may_have_moved: false,
             limit: BUCKETS,
             rows: Vec::new(),
             bytes: 0,
@@ -73,6 +78,16 @@ impl KeylessPass {
         }
     }
 
+    /// Whether the rows of a single bucket do not fit in memory.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.bytes > BUCKET_BYTES_MAX
+    }
+
+    /// Records a change between two passes whose effect on the rows is unknown.
+    pub(super) fn record_unknown_change(&mut self) {
+        self.may_have_moved = self.pending.is_some();
+    }
+
     /// Ends the reading, and returns the held rows. Unless these are all rows, also returns the number of all rows and their sums.
     pub(super) fn take(&mut self) -> (Vec<(RowHash, Row)>, Option<(u64, Vec<u64>)>) {
         self.bytes = 0;
@@ -85,20 +100,18 @@ impl KeylessPass {
         if self.pending.is_none() {
             return differing.clone();
         }
-        let pending = bitmap(BUCKETS, |at| self.is_pending(at) && is_set(differing, at));
-        let held = bitmap(BUCKETS, |at| at < self.limit && is_set(&pending, at));
-        self.pending = Some(pending);
+        let is_held = |at| at < self.limit && self.is_pending(at);
+        let held = bitmap(BUCKETS, |at| is_held(at) && is_set(differing, at));
+        // A corrected bucket may still differ, for example by rows that the job does not own.
+        let is_left = |at| !is_held(at) && (self.may_have_moved || self.is_pending(at));
+        self.pending = Some(bitmap(BUCKETS, |at| is_left(at) && is_set(differing, at)));
         held
     }
 
     /// Records that the held buckets are now equal. Returns false if another pass is needed.
     pub(super) fn finish(&mut self) -> bool {
-        let left = self
-            .pending
-            .as_ref()
-            .map(|pending| bitmap(BUCKETS, |at| at >= self.limit && is_set(pending, at)));
         *self = Self {
-            pending: left.filter(|left| left.iter().any(|bits| *bits != 0)),
+            pending: self.pending.take().filter(|left| left.iter().any(|bits| *bits != 0)),
             ..Self::default()
         };
         self.pending.is_none()
@@ -138,5 +151,18 @@ mod tests {
             }
         }
         assert_eq!(corrected, (0..1000).step_by(2).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn row_that_a_cascade_moves_between_passes_is_not_missed() {
+        let mut pass = KeylessPass::default();
+        let rows = (0..1000).map(|identity| (RowHash { identity, digest: 1 }, Row(Bytes::new())));
+        pass.add(rows.collect());
+        pass.take();
+        pass.narrow(&bitmap(BUCKETS, |at| at == 900));
+        assert!(!pass.finish());
+        pass.record_unknown_change();
+        pass.narrow(&bitmap(BUCKETS, |at| at == 5));
+        assert!(!pass.finish() && pass.is_pending(5));
     }
 }

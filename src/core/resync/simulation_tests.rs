@@ -176,6 +176,7 @@ impl Simulation {
         match action {
             ResyncAction::Send(chunk, content) => self.compare(&chunk, content),
             ResyncAction::Complete(_) => {}
+            ResyncAction::Refuse(_) => panic!("the table is small"),
             ResyncAction::Rewind(_, low) => self.unread = low.map_or(0, |key| key.0[0][0] + 1),
         }
     }

@@ -7,8 +7,8 @@ use crate::core::printable::one_line;
 use crate::core::sql::token::{Escapes, SqlToken, spanned};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::{grants, quote};
 
 /// The users that servers, their packages and hosting services create for themselves, in addition to `mysql.*`.
 const BUILT_IN_USERS: [&str; 5] = ["root", "mariadb.sys", "mysql", "debian-sys-maint", "rdsadmin"];
@@ -19,62 +19,88 @@ const DEFAULT_CLAUSES: [&str; 3] = [
     " PASSWORD REQUIRE CURRENT DEFAULT",
 ];
 
-/// The statements that create an account or a role on the target. It has no `Debug`, because it holds a password hash.
-pub(crate) struct AccountScript {
-    user: String,
-    host: String,
-    /// The account's name in the target's SQL.
-    grantee: String,
-    create: String,
-    /// The plugin and the password hash, by which an account from an earlier run is recognized.
-    credentials: Option<(String, Vec<u8>)>,
-    grants: Vec<String>,
+/// The errors of CREATE USER whose messages are known not to quote the statement: a missing privilege, an existing account, a
+/// missing plugin, a malformed hash, and a missing role.
+const PRINTABLE_ERRORS: [u16; 5] = [1227, 1396, 1524, 1827, 3162];
+
+/// All accounts and roles of the source, except the built-in ones and the account that runs the copy on the target.
+pub(crate) struct SourceAccounts {
+    scripts: Vec<AccountScript>,
+    /// The account that runs the copy on the target.
+    own: String,
+    target: Flavor,
 }
 
-/// The statements, without the password hash.
-impl fmt::Display for AccountScript {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.create.starts_with("CREATE ROLE") {
-            "ROLE"
-        } else {
-            "USER"
-        };
-        write!(f, "CREATE {kind} {};", one_line(&self.grantee))?;
-        self.grants.iter().try_for_each(|grant| write!(f, "\n{};", one_line(grant)))
-    }
-}
-
-impl AccountScript {
-    /// Reads all accounts and roles, except the built-in ones and the account that runs the copy on the target.
-    ///
+impl SourceAccounts {
     /// # Errors
-    /// The source's account lacks `SELECT` on the `mysql` schema, or the server prints something other than an account.
-    pub(crate) async fn read_all(source: &mut Session, target: &mut Session) -> Result<Vec<Self>, Error> {
-        let own: String = target.first("SELECT CURRENT_USER()").await?.unwrap_or_default();
+    /// The source's account lacks `SELECT` on the `mysql` schema, or the server prints something other than one account.
+    pub(crate) async fn read(source: &mut Session, target: &mut Session) -> Result<Self, Error> {
+        let mut accounts = Self {
+            scripts: Vec::new(),
+            own: target.first("SELECT CURRENT_USER()").await?.unwrap_or_default(),
+            target: target.flavor(),
+        };
+        accounts.scripts = accounts.read_scripts(source).await?;
+        Ok(accounts)
+    }
+
+    pub(crate) fn scripts(&self) -> &[AccountScript] {
+        &self.scripts
+    }
+
+    pub(crate) async fn has_changed(&self, source: &mut Session) -> Result<bool, Error> {
+        Ok(self.read_scripts(source).await? != self.scripts)
+    }
+
+    async fn read_scripts(&self, source: &mut Session) -> Result<Vec<AccountScript>, Error> {
         source
             .execute("SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */")
             .await?;
         let mut scripts = Vec::new();
         let sql = "SELECT user, host FROM mysql.user WHERE user NOT LIKE 'mysql.%' ORDER BY 1, 2";
         for (user, host) in source.rows::<(String, String)>(sql).await? {
-            if !BUILT_IN_USERS.contains(&user.as_str()) && format!("{user}@{host}") != own {
-                scripts.push(Self::read(source, user, host, target.flavor()).await?);
+            if !BUILT_IN_USERS.contains(&user.as_str()) && format!("{user}@{host}") != self.own {
+                scripts.push(AccountScript::read(source, user, host, self.target).await?);
             }
         }
         Ok(scripts)
     }
+}
 
+/// The statements that create an account or a role on the target. It has no `Debug`, because it holds a password hash.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct AccountScript {
+    user: String,
+    /// Empty for a role of MariaDB.
+    host: String,
+    create: String,
+    /// `create` without its password hashes.
+    shown: String,
+    /// The plugin and the password hash, by which an account from an earlier run is recognized.
+    credentials: Option<(String, Vec<u8>)>,
+    grants: Vec<String>,
+}
+
+/// Everything that is executed, except for the password hashes.
+impl fmt::Display for AccountScript {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{};", one_line(&self.shown))?;
+        self.grants.iter().try_for_each(|grant| write!(f, "\n{};", one_line(grant)))
+    }
+}
+
+impl AccountScript {
     async fn read(source: &mut Session, user: String, host: String, target: Flavor) -> Result<Self, Error> {
         let flavor = source.flavor();
         let grantee = flavor.grantee(&user, &host);
         let create = if flavor.server().is_mariadb() && host.is_empty() {
             format!("CREATE ROLE {grantee}")
         } else {
-            let shown: String = source.first(format!("SHOW CREATE USER {grantee}")).await?.unwrap_or_default();
-            if !shown.starts_with("CREATE USER ") {
-                return Err(source.unexpected("another statement", format!("the definition of {grantee}")));
-            }
-            translated(shown, target)
+            let create: Option<String> = source.first(format!("SHOW CREATE USER {grantee}")).await?;
+            translated(create.unwrap_or_default(), target)
+        };
+        let Some(shown) = without_hashes(&create) else {
+            return Err(source.unexpected("another statement", format!("the definition of {grantee}")));
         };
         let lines = source.rows::<String>(format!("SHOW GRANTS FOR {grantee}")).await?;
         Ok(Self {
@@ -82,8 +108,8 @@ impl AccountScript {
             grants: lines.iter().filter_map(|line| grant_for(line, &user, &grantee)).collect(),
             user,
             host,
-            grantee,
             create,
+            shown,
         })
     }
 
@@ -91,9 +117,44 @@ impl AccountScript {
         ItemName::new(ItemKind::Account, "", &format!("{}@{}", self.user, self.host))
     }
 
+    /// Checks that this account gains no privilege from the accounts and roles of the same names that the target already has.
+    pub(crate) async fn check_target(&self, source: &mut Session, target: &mut Session) -> Result<(), Error> {
+        let own = format!("({}, {})", quote::text(&self.user), quote::text(&self.host));
+        let held = |session: &Session, holders: &str| {
+            let held = session.flavor().held_roles();
+            format!("SELECT DISTINCT role_user, role_host, 1 FROM ({held}) held WHERE {holders}")
+        };
+        let on_source = held(source, &format!("(user, host) = {own}"));
+        let mut holders = vec!["FALSE".to_owned()];
+        for (user, host, _) in source.rows::<(String, String, bool)>(&on_source).await? {
+            // Whoever has the password of an existing account can already use it.
+            if (&user, &host) != (&self.user, &self.host) || !self.has_password() {
+                let hosts = if host.is_empty() {
+                    "'', '%'".into()
+                } else {
+                    quote::text(&host)
+                };
+                holders.push(format!("user = {} AND host IN ({hosts})", quote::text(&user)));
+            }
+        }
+        let on_target = held(target, &holders.join(" OR "));
+        let existing = grants::of_accounts(target, &on_target).await?;
+        match existing.gained_over(&grants::of_accounts(source, &on_source).await?) {
+            None => Ok(()),
+            Some(gained) => Err(target.unexpected(
+                format!("this account or one of its roles, with more privileges than on the source ({gained})"),
+                "no such account or role",
+            )),
+        }
+    }
+
+    fn has_password(&self) -> bool {
+        self.credentials.as_ref().is_some_and(|(_, hash)| !hash.is_empty())
+    }
+
     /// Creates the account without its privileges, unless it exists with the same password.
     pub(crate) async fn create(&self, target: &mut Session) -> Result<(), Error> {
-        let is_role = self.create.starts_with("CREATE ROLE");
+        let is_role = self.host.is_empty() && !self.has_password();
         let host = if is_role && !target.flavor().server().is_mariadb() {
             "%"
         } else {
@@ -102,14 +163,29 @@ impl AccountScript {
         match credentials(target, &self.user, host).await? {
             // MariaDB has this role even if `mysql.user` does not list it.
             None if is_role && self.user == "PUBLIC" && host.is_empty() => Ok(()),
-            None => target.execute_one(self.create.as_bytes(), target.call_limit()).await,
-            found if is_role && host.is_empty() || found == self.credentials => Ok(()),
+            None => self.execute_create(target).await,
+            found if found == self.credentials => Ok(()),
             Some((_, hash)) if is_role && hash.is_empty() => Ok(()),
             Some(_) => Err(target.unexpected(
                 "an account of this name with another password, which was not changed",
                 "no such account",
             )),
         }
+    }
+
+    async fn execute_create(&self, target: &mut Session) -> Result<(), Error> {
+        target.execute("SET SESSION sql_mode = ''").await?;
+        let Err(error) = target.execute_one(self.create.as_bytes(), target.call_limit()).await else {
+            return Ok(());
+        };
+        let Some(code) = error.server_code().filter(|code| !PRINTABLE_ERRORS.contains(code)) else {
+            return Err(error);
+        };
+        let plugin = self.credentials.as_ref().map_or("", |(plugin, _)| plugin);
+        Err(target.unexpected(
+            format!("error {code} from CREATE USER"),
+            format!("a server that supports the account's options and its plugin {plugin}"),
+        ))
     }
 
     /// Grants the privileges and roles. The objects and roles that they name must exist.
@@ -128,6 +204,29 @@ async fn credentials(session: &mut Session, user: &str, host: &str) -> Result<Op
         quote::text(host)
     );
     session.first(sql).await
+}
+
+/// Returns a CREATE USER or CREATE ROLE statement with each password hash replaced. `None` if the statement may do more than create one
+/// account: if it has a comment, or a comma outside its list of default roles.
+fn without_hashes(create: &str) -> Option<String> {
+    let tokens = spanned(create, Escapes::Strings);
+    let mut shown = String::new();
+    let mut end = 0;
+    let mut allows_comma = false;
+    let mut is_hash = false;
+    for (token, span) in &tokens {
+        let space = &create[end..span.start];
+        if !space.trim().is_empty() || *token == SqlToken::Other(',') && !allows_comma {
+            return None;
+        }
+        allows_comma |= token.is_word("ROLE") && shown.ends_with(" DEFAULT");
+        shown += space;
+        shown += if is_hash { "<hash>" } else { &create[span.clone()] };
+        is_hash = token.is_word("AS") || token.is_word("USING");
+        end = span.end;
+    }
+    let is_account = ["CREATE USER ", "CREATE ROLE "].iter().any(|head| create.starts_with(head));
+    (is_account && end == create.len()).then_some(shown)
 }
 
 /// Adapts the output of SHOW CREATE USER to a server of another family or an older version.
@@ -164,6 +263,17 @@ fn grant_for(line: &str, user: &str, grantee: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn definition_is_shown_without_its_hash_and_names_one_account() {
+        assert_eq!(
+            without_hashes("CREATE USER a IDENTIFIED WITH 'p' AS 0x2441 DEFAULT ROLE `b`,`c`").as_deref(),
+            Some("CREATE USER a IDENTIFIED WITH 'p' AS <hash> DEFAULT ROLE `b`,`c`")
+        );
+        for create in ["CREATE USER a, b", "CREATE USER a /*!99999 AS '*/, b #'*/", "DROP USER a"] {
+            assert_eq!(without_hashes(create), None, "{create}");
+        }
+    }
 
     #[test]
     fn grant_keeps_its_option_and_loses_its_password() {

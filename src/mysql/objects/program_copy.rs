@@ -87,6 +87,15 @@ impl<'a> ProgramCopier<'a> {
         Ok(results)
     }
 
+    /// Whether the target's object of this name, which must exist, has the program's definition.
+    pub(crate) async fn is_copied(&mut self, program: &ListedProgram) -> Result<bool, Error> {
+        let Ok(definition) = self.read(program).await? else {
+            return Ok(false);
+        };
+        let wanted = with_definer(&definition.statement, &self.own);
+        Ok(self.recognize(&definition.object, &wanted).await?.is_ok())
+    }
+
     /// Drops a trigger that `copy` has created.
     pub(crate) async fn drop_trigger(&mut self, trigger: &ItemName) -> Result<(), Error> {
         let name = quote::qualified(self.renamed.unwrap_or(&trigger.schema), &trigger.name);
@@ -123,8 +132,7 @@ impl<'a> ProgramCopier<'a> {
         }
         let mut remarks: Vec<String> = risk.into_iter().collect();
         // Even with consent, the copying account never runs the code of an ordinary user.
-        let is_replaceable =
-            user(&definer).as_deref() == Some("root") || !program.runs_as_definer && program.object.kind != ObjectKind::Event;
+        let is_replaceable = user(&definer).as_deref() == Some("root") || is_invoker_view(&wanted);
         let keeps_definer = *new_definer != own
             && match programs::create(self.target, &definition).await {
                 Err(error) if error.server_code() == Some(NEEDS_GLOBAL_PRIVILEGE) && is_replaceable => {
@@ -249,6 +257,11 @@ fn with_definer(statement: &str, account: &str) -> String {
     let clause = format!("DEFINER={}@{}", quote::identifier(user), quote::identifier(host));
     let definer = Regex::new(&format!("DEFINER={QUOTED_NAME}@{QUOTED_NAME}")).expect("the pattern is constant");
     definer.replace(statement, NoExpand(&clause)).into_owned()
+}
+
+fn is_invoker_view(statement: &str) -> bool {
+    let head = format!(r"\ACREATE ALGORITHM=\w+ DEFINER={QUOTED_NAME}@{QUOTED_NAME} SQL SECURITY INVOKER VIEW ");
+    Regex::new(&head).expect("the pattern is constant").is_match(statement)
 }
 
 fn reason(error: &Error) -> String {

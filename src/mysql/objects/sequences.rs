@@ -24,7 +24,10 @@ async fn read(session: &mut Session, name: &TableName) -> Result<SequenceRow, Er
 /// # Errors
 /// A server refuses a statement, or the target has a sequence of this name with other settings.
 pub(crate) async fn copy(source: &mut Session, from: &TableName, target: &mut Session, to: &TableName) -> Result<(), Error> {
-    let (next, least, greatest, start, increment, cache, cycles, round) = read(source, from).await?;
+    let wanted = read(source, from).await?;
+    let (next, least, greatest, start, increment, cache, cycles, round) = wanted;
+    let settings =
+        |(_, least, greatest, start, increment, _, cycles, _): SequenceRow| (least, greatest, start, increment, cycles);
     let sql = format!("SHOW COLUMNS FROM {} LIKE 'start_value'", quote::table(from));
     let column: Option<mysql_async::Row> = source.first(sql).await?;
     let declared: String = column.and_then(|column| column.get(1)).unwrap_or_default();
@@ -42,8 +45,7 @@ pub(crate) async fn copy(source: &mut Session, from: &TableName, target: &mut Se
          INCREMENT BY {increment} CACHE {cache} {cycle}"
     );
     target.execute(sql).await?;
-    let found = read(target, to).await?;
-    if (found.1, found.2, found.3, found.4, found.6) != (least, greatest, start, increment, cycles) {
+    if settings(read(target, to).await?) != settings(wanted) {
         return Err(target.unexpected(format!("a sequence {to} with other settings"), "those of the source"));
     }
     // An exhausted sequence has a next value beyond its range.

@@ -32,8 +32,6 @@ const CHUNK_READ_MAX: u64 = 8 << 20;
 /// Pause before a table is read again after concurrent changes invalidated its chunk. It is multiplied by the number of retries.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
-/// After this many consecutive retries, writers are locked out for the moment at which a scan begins.
-const RETRIES_BEFORE_LOCK: u32 = 5;
 
 #[derive(Debug)]
 enum ReadResult {
@@ -120,7 +118,10 @@ impl ChunkTasks {
                 self.find_bound(id, table);
             }
         }
-        for (id, high) in std::mem::take(&mut self.bounds) {
+        let bounded: Vec<SchemaId> = self.bounds.iter().map(|(id, _)| *id).collect();
+        let is_ready = |other: &SchemaId| bounded.contains(other) || copy.table(*other).is_some_and(CopyTable::is_open);
+        let is_due = |(id, _): &mut (SchemaId, _)| copy.scanned_together(*id).iter().all(is_ready);
+        for (id, high) in self.bounds.extract_if(.., is_due).collect::<Vec<_>>() {
             self.read(id, high, interleaver);
         }
     }
@@ -155,7 +156,7 @@ impl ChunkTasks {
         let after = table.required_position(interleaver.processed());
         let schema = table.schema().clone();
         if table.needs_scan() {
-            let is_locked = table.retries() >= RETRIES_BEFORE_LOCK;
+            let is_locked = table.needs_lock() || !interleaver.copy().scanned_together(id).is_empty();
             let request = ScanRequest {
                 source: self.spec.clone(),
                 source_uuid: self.source_uuid.clone(),

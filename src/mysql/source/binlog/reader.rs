@@ -37,9 +37,9 @@ const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 /// Minimum silence before a stream counts as dead, whatever the heartbeat interval, because a loaded server can be late.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
-/// How long the server waits for a stalled reader, in seconds. It is long enough to survive a temporary outage of the target. A
+/// How long the server waits for a stalled reader, in seconds. It is long enough for a scan, or an outage of the target. A
 /// dead reader is evicted by the next reader with the same ID, not by this timeout.
-const NET_WRITE_TIMEOUT_S: u32 = 3600;
+const NET_WRITE_TIMEOUT_S: u32 = 24 * 3600;
 /// Error code when the server ends a dump. The message gives the reason.
 pub(in crate::mysql::source) const SERVER_ENDED_DUMP: u16 = 1236;
 
