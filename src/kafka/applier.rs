@@ -209,6 +209,7 @@ impl<'a> KafkaApplier<'a> {
             Item::Chunk(chunk) => self.chunk(&chunk).await,
             Item::Ddl(ddl) if !is_fresh && is_at_boundary => self.change_schema(*ddl).await,
             Item::Scope(change) if !is_fresh && is_at_boundary => self.change_scope(&change).await,
+            Item::Reset { table } if !is_fresh && is_at_boundary => self.reset(table).await,
             other => Err(KafkaError::OutOfOrder(other.kind())),
         }
     }
@@ -303,7 +304,6 @@ impl<'a> KafkaApplier<'a> {
         let progress = self.owner.progress();
         let out_of_order = || KafkaError::OutOfOrder("a chunk");
         let table = progress.tables.get(chunk.table.0 as usize).ok_or_else(out_of_order)?;
-        let is_continued = self.unfinished.is_some();
         let mut copy = match self.unfinished.take() {
             None => progress
                 .copy
@@ -315,13 +315,6 @@ impl<'a> KafkaApplier<'a> {
         }
         .ok_or_else(out_of_order)?;
         let can_resume = table.key.is_some();
-        if !can_resume && !is_continued && copy.rows > 0 {
-            // An earlier stream has committed some rows, and no cursor says which.
-            let source = RecordSource::at(&progress.position, now_us());
-            self.publisher
-                .encode(|encoder, out| encoder.truncate(chunk.table, &source, out))?;
-            copy.rows = 0;
-        }
         self.send_rows(chunk, &copy).await?;
         (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
         copy.rows += chunk.rows.len() as u64;
@@ -329,8 +322,28 @@ impl<'a> KafkaApplier<'a> {
             self.unfinished = Some(UnfinishedWork::KeylessCopy(copy));
             return Ok(());
         }
-        self.owner.commit_copy(&copy).await?;
-        self.report.meter().copied(&copy);
+        self.commit_copy(&copy).await
+    }
+
+    /// Revokes the committed rows of a keyless table whose copy was interrupted.
+    async fn reset(&mut self, id: SchemaId) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        let progress = self.owner.progress();
+        let table = progress.tables.get(id.0 as usize).filter(|table| table.key.is_none());
+        let row = table.and_then(|table| progress.copy.iter().find(|row| row.table == table.name && !row.is_done));
+        let row = CopyRow {
+            rows: 0,
+            ..row.cloned().ok_or(KafkaError::OutOfOrder("a reset"))?
+        };
+        let source = RecordSource::at(&progress.position, now_us());
+        self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+        self.send().await?;
+        self.commit_copy(&row).await
+    }
+
+    async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
+        self.owner.commit_copy(row).await?;
+        self.report.meter().copied(row);
         self.report_commit();
         Ok(())
     }
@@ -546,10 +559,7 @@ impl<'a> KafkaApplier<'a> {
             Some(UnfinishedWork::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
             // If the copy is then interrupted, only a truncate record can revoke these rows.
             Some(UnfinishedWork::KeylessCopy(row)) if self.sink.records.writes_truncates() && self.group.age >= limit / 3 => {
-                self.owner.commit_copy(row).await?;
-                self.report.meter().copied(row);
-                self.report_commit();
-                return Ok(());
+                return self.commit_copy(&row.clone()).await;
             }
             Some(UnfinishedWork::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
                 format!("copy of {}, which has no key", row.table)

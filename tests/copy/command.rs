@@ -54,7 +54,7 @@ impl CopyUser {
                 &server,
                 &[
                     &format!("CREATE USER me IDENTIFIED BY '{PASSWORD}'"),
-                    "GRANT ALL ON *.* TO me",
+                    "GRANT ALL ON *.* TO me WITH GRANT OPTION",
                 ],
             );
         }
@@ -362,8 +362,13 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
         0,
         &["Resuming", "trigger 1 0 0", "is equal", "Only the target has: view"],
     );
+    user.cluster
+        .on_source(&["/*!80000 SET GLOBAL information_schema_stats_expiry = 0 */"]);
     let counter = "SELECT CAST(AUTO_INCREMENT AS CHAR) FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{}' AND TABLE_NAME = 'customers'";
-    assert_eq!(user.on_target(counter), user.cluster.source_text(counter));
+    assert_eq!(
+        user.on_target(counter),
+        user.cluster.source_text(&user.cluster.expand(counter))
+    );
     user.cluster.run(&user.target, &["DROP VIEW {}.best"]);
     assert_eq!(user.difference(), None);
 

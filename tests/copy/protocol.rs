@@ -172,6 +172,7 @@ async fn ddl_during_a_read_discards_the_chunk() {
         .select_range(&fixture.table, &range, 1 << 20)
         .await
         .expect("an outcome");
+    fixture.chunks.session().execute("COMMIT").await.expect("closes the view");
     assert_eq!(selected, peer::mysql::source::chunks::chunk_reader::Selected::Discarded);
 }
 

@@ -164,7 +164,11 @@ fn p16_every_key_is_read_by_index_ranges() {
         ("k INT", "id DESC, k"),
     ];
     let tables = ["t0", "t1", "t2", "t3", "t4"];
-    let mut cluster = cluster_on(servers::start_series("8.0", "ranges", &[]), "ranges", &tables);
+    let mut cluster = cluster_on(
+        servers::start_series("8.0", "ranges", &["--performance-schema=ON"]),
+        "ranges",
+        &tables,
+    );
     for (table, (column, key)) in tables.iter().zip(keys) {
         cluster.on_source(&[
             &format!("CREATE TABLE {{}}.{table} (tenant INT, {column}, id INT, PRIMARY KEY ({key}))"),
@@ -180,7 +184,8 @@ fn p16_every_key_is_read_by_index_ranges() {
     for table in tables {
         let sql = format!(
             "SELECT CAST(COUNT_FETCH AS CHAR) FROM performance_schema.table_io_waits_summary_by_table \
-             WHERE OBJECT_SCHEMA = '{{}}' AND OBJECT_NAME = '{table}'"
+             WHERE OBJECT_SCHEMA = '{}' AND OBJECT_NAME = '{table}'",
+            cluster.schema.base
         );
         let reads: u64 = cluster.source_text(&sql).parse().unwrap();
         // A hundred chunks that each scan the table would read it at least fifty times.

@@ -131,9 +131,7 @@ async fn delayed_commit_invalidates_a_keyless_chunk(server: Server) {
     fixture.await_visibility().await;
     let mut held = JoinSet::new();
     start_delayed_commit(server, format!("INSERT INTO {} VALUES (10, 7)", fixture.full_name), &mut held).await;
-    fixture.read().await;
-    fixture.follow().await;
-    assert!(fixture.is_stale(), "an event before the mark is not in the rows");
+    assert!(!fixture.scan().await, "an event before the mark is not in the rows");
     release(server, &mut held).await;
     fixture.finish().await;
 }

@@ -331,6 +331,7 @@ fn p16_interrupted_keyless_copy_is_revoked_by_a_truncate() {
     ]);
     let file = cluster.kafka_job_file("transaction_timeout = \"3 s\"\ndebezium.truncates = true\n[link]\nrate = \"500 KB/s\"");
     cluster.try_cli(&["submit", &file]).unwrap();
+    cluster.await_state("copying");
     until("a part is committed", LIMIT, || {
         meta(&cluster, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
     });

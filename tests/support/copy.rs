@@ -265,9 +265,30 @@ impl CopyFixture {
         is_closed
     }
 
-    /// Whether the open chunk was discarded; the next step reopens it.
-    pub fn is_stale(&mut self) -> bool {
-        !self.close() && !self.interleaver.copy().table(TABLE).expect("in the copy").is_open()
+    /// Reads the open chunk by a scan, and follows the stream to its view. Returns false if the scan was discarded.
+    pub async fn scan(&mut self) -> bool {
+        let request = ScanRequest {
+            range: self.range(),
+            after: self.interleaver.processed().clone(),
+            locked_tables: Vec::new(),
+            ..scan_request(self.source.clone(), self.chunks.server_uuid(), &self.table)
+        };
+        let (sender, mut outcomes) = tokio::sync::mpsc::channel(1);
+        let scanning = tokio::spawn(async move { request.run(sender).await });
+        self.interleaver
+            .accept_read_outcome(TABLE, outcomes.recv().await.expect("a view"));
+        self.follow().await;
+        self.close();
+        let is_open = |fixture: &Self| fixture.interleaver.copy().table(TABLE).expect("in the copy").is_open();
+        let is_usable = is_open(self);
+        while is_open(self) {
+            self.interleaver
+                .accept_read_outcome(TABLE, outcomes.recv().await.expect("a piece"));
+            self.close();
+        }
+        drop(outcomes);
+        scanning.await.expect("no panic").expect("scans");
+        is_usable
     }
 
     /// Passes everything that is in the binlog now.
@@ -291,6 +312,9 @@ impl CopyFixture {
     /// One chunk of `rows` keys, opened, read and closed.
     pub async fn copy_chunk(&mut self, rows: u64) {
         self.open(rows).await;
+        if self.interleaver.copy().holds_stream() {
+            return assert!(self.scan().await, "the scan was discarded");
+        }
         self.read().await;
         self.follow().await;
         assert!(self.close(), "the stream is at the mark, the chunk is not closed");

@@ -439,13 +439,14 @@ impl<'a> CopyRun<'a> {
                 return Ok(None);
             }
             status.name.clone_from(&self.ends.subject);
+            let is_running = status.state != JobPhase::Done;
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
                 return Err(CommandError::failed(watch::stall_faults(&status)));
             }
             if let Some(error) = status
                 .errors
                 .first()
-                .filter(|error| reported.replace(error.code) != Some(error.code))
+                .filter(|error| is_running && reported.replace(error.code) != Some(error.code))
             {
                 self.print_message(&format!("Retrying after {} {}", error.code, reworded(&error.text)));
             }
@@ -454,7 +455,8 @@ impl<'a> CopyRun<'a> {
                 .running_comparison(spec)
                 .filter(|_| status.state != JobPhase::Copying)
             {
-                None => self.progress.show(&status),
+                None if is_running => self.progress.show(&status),
+                None => {}
                 report => self.progress.show_step(
                     &VerifyView {
                         name: status.name,

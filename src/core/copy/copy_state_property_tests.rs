@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::tests::{LocalOrder, TABLE, at, copy_state, delete, insert, key, read, row, update};
+use super::tests::{LocalOrder, SERVER, TABLE, at, begin, copy_state, delete, insert, key, read, row, update};
 use super::*;
 use crate::core::copy::fold::RouteError;
-use crate::core::copy::table_copy::KeyState;
+use crate::core::copy::table_copy::{KeyState, ScanPiece, ScanView};
 use crate::core::row::change::Row;
 use crate::core::row::image::PartialRow;
+use crate::core::stream::transaction_set::TransactionSet;
 
 /// What the source's clients and the interleaver do, in any order.
 #[derive(Clone, Debug)]
@@ -22,7 +23,7 @@ enum Step {
     /// A chunk with this many keys is opened.
     Open(usize),
     /// The open chunk is read. The two numbers choose the log positions of its read view and its high mark, between the position
-    /// at which the chunk was opened and the end of the log.
+    /// at which the chunk was opened and the end of the log. A scan delivers its view or its next piece.
     Read(usize, usize),
     Discard,
 }
@@ -63,6 +64,8 @@ struct Model {
     copy: CopyState,
     /// The stream position at which the current chunk was opened.
     opened: usize,
+    /// The rows that the open scan has yet to deliver.
+    scanned: Vec<Row>,
     target: Rows,
     /// Whether row images contain only the key and the changed columns.
     is_minimal: bool,
@@ -79,6 +82,7 @@ impl Model {
             passed: 0,
             copy: copy_state(true, None),
             opened: 0,
+            scanned: Vec::new(),
             target: Rows::new(),
             is_minimal,
             is_stopped: false,
@@ -115,9 +119,10 @@ impl Model {
     }
 
     fn pass(&mut self) {
-        let Some(changes) = self.log.get(self.passed).cloned() else {
+        let Some(changes) = self.log.get(self.passed).filter(|_| !self.copy.holds_stream()).cloned() else {
             return;
         };
+        begin(&mut self.copy, self.passed as u64 + 2);
         for change in changes {
             let change = if self.is_minimal { minimal(change) } else { change };
             match self.copy.route(vec![change], &LocalOrder) {
@@ -154,6 +159,16 @@ impl Model {
         if !self.table().is_open() {
             return;
         }
+        if self.table().awaits_piece() {
+            let rest = self.scanned.split_off(self.scanned.len().min(1 + view % 3));
+            let piece = ScanPiece {
+                is_last: rest.is_empty(),
+                rows: std::mem::replace(&mut self.scanned, rest),
+                next_number: None,
+            };
+            return self.copy.table_mut(TABLE).expect("in the copy").put_piece(piece);
+        }
+        let known = view;
         let view = self.opened + view % (self.log.len() + 1 - self.opened);
         let mark = view + mark % (self.log.len() + 1 - view);
         let is_in = |id: &i32| self.table().key_state(&key(*id), &LocalOrder) == KeyState::Open;
@@ -162,7 +177,17 @@ impl Model {
             .filter(|(id, _)| is_in(id))
             .map(|(id, v)| row(*id, *v))
             .collect();
-        self.copy.put_rows(TABLE, read(rows, mark));
+        if self.table().awaits_view() {
+            // Transactions are numbered from 2, so that the set is never empty.
+            let known = self.opened + known / 7 % (view + 1 - self.opened);
+            self.scanned = rows;
+            self.copy.table_mut(TABLE).expect("in the copy").put_view(ScanView {
+                visible: TransactionSet::parse(&format!("{SERVER}:1-{}", known + 1)).expect("a set"),
+                high_mark: at(mark),
+            });
+        } else if !self.table().needs_scan() {
+            self.copy.put_rows(TABLE, read(rows, mark));
+        }
     }
 
     fn close(&mut self) {
@@ -266,7 +291,8 @@ proptest! {
     #[test]
     fn target_always_matches_source_in_copied_range(steps in steps(), is_minimal: bool) {
         let mut model = Model::new(is_minimal);
-        for step in steps.iter().chain(std::iter::repeat_n(&Step::Pass, steps.len())) {
+        let ending = [Step::Read(0, 0), Step::Pass];
+        for step in steps.iter().chain(ending.iter().cycle().take(2 * steps.len() + 40)) {
             model.step(step);
             if model.is_stopped {
                 return Ok(());

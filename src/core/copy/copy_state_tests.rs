@@ -227,9 +227,9 @@ fn file_numbers_compare_as_numbers() {
     assert!(!is_at_or_after(&position("", 0), &position("b.000001", 4)));
 }
 
-const SERVER: &str = "00000000-0000-0000-0000-000000000001";
+pub(crate) const SERVER: &str = "00000000-0000-0000-0000-000000000001";
 
-fn begin(state: &mut CopyState, number: u64) {
+pub(crate) fn begin(state: &mut CopyState, number: u64) {
     state.begin(&TransactionId::parse(&format!("{SERVER}:{number}")).expect("a GTID"));
 }
 
