@@ -27,8 +27,6 @@ use crate::core::job::spec::JobSpec;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::supervision::PeerStage;
 use crate::core::verify::report::{VerifyReport, VerifyRequest};
-use crate::flow::join::unwrap_join;
-use crate::flow::sink::verify_feed::VerifyFeed;
 use crate::gossip::keys::Departure;
 use crate::mysql::credentials;
 use crate::mysql::verify::comparison::await_applied;
@@ -95,17 +93,11 @@ impl EmbeddedPeer {
         }
     }
 
-    fn feed(&self, spec: &JobSpec) -> Option<VerifyFeed> {
-        self.parts.handle.me().verify_feeds().get(&first_incarnation(spec))
-    }
-
     /// Waits until the job has created its tables, and at most `tables_left` of them lack rows or indexes.
     pub(crate) async fn await_copy(&self, spec: &JobSpec, tables_left: usize) {
-        while self
-            .feed(spec)
-            .and_then(|feed| feed.uncopied_tables())
-            .is_none_or(|count| count > tables_left)
-        {
+        let feeds = self.parts.handle.me().verify_feeds();
+        let uncopied = || feeds.get(&first_incarnation(spec))?.uncopied_tables();
+        while uncopied().is_none_or(|count| count > tables_left) {
             sleep(FEED_INTERVAL).await;
         }
     }
@@ -122,7 +114,8 @@ impl EmbeddedPeer {
         let applied = runs::applied(&self.parts.handle, &first_incarnation(spec));
         let waited = await_applied(&applied, &executed).await;
         waited.map_err(|error| CommandError::failed(Fault::new(error.code(), "target", error.message(), "", error.fix())))?;
-        Ok(self.feed(spec).and_then(|feed| feed.last_change()))
+        let feed = self.parts.handle.me().verify_feeds().get(&first_incarnation(spec));
+        Ok(feed.and_then(|feed| feed.last_change()))
     }
 
     /// Begins to compare all tables in the background, each as soon as it is copied. The returned future yields the report.
@@ -136,7 +129,7 @@ impl EmbeddedPeer {
         };
         let task = tokio::spawn(async move { peer.verifications().complete(&peer, &job, request).await });
         let task = AbortOnDropHandle::new(task);
-        async move { unwrap_join(task.await) }
+        async move { task.await.expect("the comparison does not panic") }
     }
 
     pub(crate) fn running_comparison(&self, spec: &JobSpec) -> Option<VerifyReport> {

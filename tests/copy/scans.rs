@@ -160,7 +160,7 @@ fn p16_every_key_is_read_by_index_ranges() {
         ("k ENUM('x', 'b', 'm')", "k, id"),
         ("k SET('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h')", "k, id"),
         ("k ENUM('x', 'b', 'm')", "tenant, k, id"),
-        ("k INT", "k, id DESC"),
+        ("k INT", "k DESC, id"),
         ("k INT", "id DESC, k"),
     ];
     let tables = ["t0", "t1", "t2", "t3", "t4"];
@@ -189,6 +189,6 @@ fn p16_every_key_is_read_by_index_ranges() {
         );
         let reads: u64 = cluster.source_text(&sql).parse().unwrap();
         // A hundred chunks that each scan the table would read it at least fifty times.
-        assert!((ROWS..15 * ROWS).contains(&reads), "{table}: {reads} reads");
+        assert!((ROWS..8 * ROWS).contains(&reads), "{table}: {reads} reads");
     }
 }

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cli::copy::CopyCommand;
 use crate::cli::copy::advice::{START_OVER, copy_fault, failed, for_copy, reworded};
@@ -32,7 +32,6 @@ use crate::mysql::source::binlog::positions::executed_in_every_form;
 use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
 use crate::telemetry::terminal;
-use crate::timer::ticker;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time for which a source is observed if it was written just before the copy. Without it, a small copy could end between
@@ -426,13 +425,12 @@ impl<'a> CopyRun<'a> {
         is_reached: impl Fn(&StatusView) -> bool,
     ) -> Result<Option<T>, CommandError> {
         let mut event = std::pin::pin!(event);
-        let mut ticks = ticker(STATUS_INTERVAL);
         let mut reported = None;
         loop {
             tokio::select! {
                 biased;
                 value = &mut event => return Ok(Some(value)),
-                _ = ticks.tick() => {}
+                () = sleep(STATUS_INTERVAL) => {}
             }
             let mut status = self.peer.status(spec).await?;
             if is_reached(&status) {

@@ -288,15 +288,15 @@ impl CopyState {
     pub fn close(&mut self, at: &BinlogPosition) -> Result<Vec<Item>, RowError> {
         // The pieces of a scan are emitted consecutively, because a sink may have to commit them together.
         let mut items = Vec::new();
-        if let Some(table) = self.tables.values_mut().find(|table| table.awaits_piece()) {
+        if let Some(table) = self.tables.values_mut().find(|table| table.needs_piece()) {
             items = table.close(at)?;
-            if table.awaits_piece() {
+            if table.needs_piece() {
                 return Ok(items);
             }
         }
         for table in self.tables.values_mut() {
             items.extend(table.close(at)?);
-            if table.awaits_piece() {
+            if table.needs_piece() {
                 break;
             }
         }

@@ -159,7 +159,7 @@ impl Model {
         if !self.table().is_open() {
             return;
         }
-        if self.table().awaits_piece() {
+        if self.table().needs_piece() {
             let rest = self.scanned.split_off(self.scanned.len().min(1 + view % 3));
             let piece = ScanPiece {
                 is_last: rest.is_empty(),
@@ -177,7 +177,7 @@ impl Model {
             .filter(|(id, _)| is_in(id))
             .map(|(id, v)| row(*id, *v))
             .collect();
-        if self.table().awaits_view() {
+        if self.table().needs_view() {
             // Transactions are numbered from 2, so that the set is never empty.
             let known = self.opened + known / 7 % (view + 1 - self.opened);
             self.scanned = rows;

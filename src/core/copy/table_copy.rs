@@ -275,18 +275,18 @@ impl CopyTable {
         }
     }
 
-    pub fn awaits_view(&self) -> bool {
+    pub fn needs_view(&self) -> bool {
         matches!(self.scan_phase(), Some(ScanPhase::Opening))
     }
 
-    pub fn awaits_piece(&self) -> bool {
+    pub fn needs_piece(&self) -> bool {
         matches!(self.scan_phase(), Some(ScanPhase::Sending { .. }))
     }
 
     /// Whether the stream must not advance for now. That includes the comparison of a table that was read whole, because a cascade
     /// would make it begin again.
     pub fn holds_stream(&self) -> bool {
-        self.awaits_view() || self.awaits_piece() || self.is_read_whole() && self.held_chunks > 0
+        self.needs_view() || self.needs_piece() || self.is_read_whole() && self.held_chunks > 0
     }
 
     /// Whether some rows of the open chunk were emitted, and no cursor says which.
@@ -502,7 +502,7 @@ impl CopyTable {
         }
     }
 
-    /// Stores the next piece of the scan, which `close` emits. Call it only while `awaits_piece`.
+    /// Stores the next piece of the scan, which `close` emits. Call it only while `needs_piece`.
     pub fn put_piece(&mut self, next: ScanPiece) {
         if let Some(Fold::Scan(ScanPhase::Sending { piece, .. })) = self.open.as_mut().map(|open| &mut open.fold) {
             *piece = Some(next);

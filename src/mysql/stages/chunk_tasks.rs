@@ -197,7 +197,7 @@ impl ChunkTasks {
         self.scans.retain(|id, _| copy.table(*id).is_some_and(CopyTable::is_open));
         let scans = &mut self.scans;
         let delivered = std::future::poll_fn(|context| {
-            let is_awaited = |table: &CopyTable| table.awaits_view() || takes_pieces && table.awaits_piece();
+            let is_awaited = |table: &CopyTable| table.needs_view() || takes_pieces && table.needs_piece();
             for (id, scan) in scans.iter_mut().filter(|(id, _)| copy.table(**id).is_some_and(is_awaited)) {
                 if let Poll::Ready(Some(outcome)) = scan.poll_recv(context) {
                     return Poll::Ready((*id, outcome));

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{self, BoxFuture, FutureExt};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -130,11 +130,9 @@ async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
     if result.is_done || result.left_out.is_some() {
         return Ok(());
     }
-    while args.awaits_copy.as_ref().is_some_and(|awaits| awaits(&args.tables[at].name)) {
-        sleep(APPLIED_INTERVAL).await;
-    }
+    let early = digest_source_during_copy(args, &args.tables[at]).await;
     let mut comparison = TableComparison::open(args, at).await?;
-    match comparison.run(result.cursor).await {
+    match comparison.run(result.cursor, early).await {
         Ok(()) => {
             comparison.update_result(|result| (result.is_done, result.cursor) = (true, None));
             args.digesters.release(comparison.target);
@@ -165,6 +163,32 @@ async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+/// Waits for the table's copy, and returns the source's first ranges, which are digested meanwhile.
+async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<TableSchema>) -> Vec<RowsResponse> {
+    let mut answers = Vec::new();
+    let mut next = Some(None);
+    while args.awaits_copy.as_ref().is_some_and(|awaits| awaits(&table.name)) {
+        let Some(low) = next.take() else {
+            sleep(APPLIED_INTERVAL).await;
+            continue;
+        };
+        let question = RowsRequest::Ranges {
+            low,
+            high: None,
+            rows: RANGE_ROWS,
+            ranges: RANGES_PER_BATCH as u32,
+            one_of: 1,
+            first: 0,
+        };
+        // After an error, the comparison repeats the request.
+        if let Ok(answer) = (args.query_source)(table.clone(), question).await {
+            next = answer.ranges.last().and_then(|range| range.high.clone()).map(Some);
+            answers.push(answer);
+        }
+    }
+    answers
 }
 
 /// Compares the rows with the given keys in one table, and records differences in the report.
@@ -238,7 +262,8 @@ impl<'a> TableComparison<'a> {
         Ok(comparison)
     }
 
-    async fn run(&mut self, cursor: Option<Key>) -> Result<(), FlowError> {
+    /// `early` has the source's digests of the first ranges.
+    async fn run(&mut self, cursor: Option<Key>, mut early: Vec<RowsResponse>) -> Result<(), FlowError> {
         let order = self.args.report.borrow().order.clone();
         if !self.compare_definitions().await? || order.definitions_only {
             return Ok(());
@@ -271,11 +296,18 @@ impl<'a> TableComparison<'a> {
             one_of,
             first,
         };
+        if cursor.is_some() || self.table.state != self.args.tables[self.at].state {
+            early.clear();
+        }
         let mut low = cursor;
-        let mut asked = VecDeque::from([self.prefetch(question(low.clone()))]);
+        let mut asked: VecDeque<_> = early.into_iter().map(|answer| future::ok(answer).boxed()).collect();
+        if asked.is_empty() {
+            asked.push_back(self.prefetch(question(low.clone())));
+        }
         while let Some(answer) = asked.pop_front() {
             let answer = answer.await?;
             let next = answer.ranges.last().and_then(|range| range.high.clone());
+            let next = next.filter(|_| asked.is_empty());
             // Request the source's next ranges while the target digests these, unless a rate limit is set.
             if let Some(next) = next.clone().filter(|_| order.rows_per_s == 0) {
                 asked.push_back(self.prefetch(question(Some(next))));

@@ -160,22 +160,24 @@ impl ChunkReader {
         rows: u64,
     ) -> Result<Option<Key>, Error> {
         let Some(key) = &table.key else { return Ok(None) };
-        let mut condition = key_range::search_condition(table, key, low, high)?;
-        let mut bound = None;
-        // An index cannot supply the order of columns that it sorts in opposite directions, so each run of columns is searched
-        // within the values that were found for the runs before it. Any key in the range is a correct bound.
-        for run in key_range::runs(table, key) {
-            let order = key_range::columns(table, key)[run.clone()].join(", ");
-            let Some(found) = self
-                .nth_key(table, key, &format!("{condition} ORDER BY {order}"), rows)
-                .await?
-            else {
-                break;
-            };
-            condition = format!("{condition} AND {}", key_range::equalities(table, key, &found, run)?);
-            bound = Some(found);
+        for (mut condition, fixed) in key_range::search_conditions(table, key, low, high)? {
+            let mut bound = None;
+            // An index cannot supply the order of columns that it sorts in opposite directions, so each run of columns is searched
+            // within the values that were found for the runs before it. Any key in the range is a correct bound.
+            for run in key_range::runs(table, key).into_iter().filter(|run| run.end > fixed) {
+                let order = key_range::columns(table, key)[run.start.max(fixed)..run.end].join(", ");
+                let selection = format!("{condition} ORDER BY {order}");
+                let Some(found) = self.nth_key(table, key, &selection, rows).await? else {
+                    break;
+                };
+                condition = format!("{condition} AND {}", key_range::equalities(table, key, &found, run)?);
+                bound = Some(found);
+            }
+            if bound.is_some() {
+                return Ok(bound);
+            }
         }
-        Ok(bound)
+        Ok(None)
     }
 
     /// Returns the key of the `rows`-th row. `selection` is the text after WHERE.
@@ -430,11 +432,13 @@ pub(super) fn rows_in_range(table: &TableSchema, range: &KeyRange, filter: &str)
     let Some(key) = &table.key else {
         return Ok(format!("FROM {} WHERE {filter}", quote::table(&table.name)));
     };
+    let (low, high) = (range.low.as_ref(), range.high.as_ref());
+    let fixed = key_range::fixed_columns(key, low, high);
     Ok(format!(
         "FROM {} WHERE {} AND {filter} ORDER BY {}",
         force_index(table, key),
-        key_range::condition(table, key, range.low.as_ref(), range.high.as_ref())?,
-        key_range::columns(table, key).join(", ")
+        key_range::condition(table, key, low, high)?,
+        key_range::columns(table, key)[fixed..].join(", ")
     ))
 }
 

@@ -91,18 +91,29 @@ pub fn literals(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<S
 /// # Errors
 /// A key does not match the table's definition.
 pub fn condition(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {
-    range(table, key, low, high, false)
+    range(table, key, low, high, fixed_columns(key, low, high), false)
 }
 
-/// Like `condition`, for finding a bound in a range that may be most of the table. To stay on the index, it may omit rows with ENUM
-/// or SET values that `table` does not define, as a wider column on a target can have.
-pub(crate) fn search_condition(
+/// Returns the conditions with which to search a range that may be most of the table, each with its `fixed_columns`. A later one is
+/// needed only if the earlier one has too few rows. They may omit rows with ENUM or SET values that `table` does not define, as a
+/// wider column on a target can have.
+pub(crate) fn search_conditions(
     table: &TableSchema,
     key: &RowKey,
     low: Option<&Key>,
     high: Option<&Key>,
-) -> Result<String, Error> {
-    range(table, key, low, high, true)
+) -> Result<Vec<(String, usize)>, Error> {
+    let fixed = fixed_columns(key, low, high);
+    let mut conditions = Vec::new();
+    // The server may answer a list of values, or an order in two directions, by reading far more than the range. So the rows that
+    // share such a column's value with `low` are searched first.
+    let last_run = runs(table, key).last().map_or(0, |run| run.start);
+    let is_shared = |at: &usize| *at < last_run || greatest_defined(&table.columns[key.columns[*at]].kind).is_some();
+    if let (Some(at), Some(_)) = ((fixed..key.columns.len() - 1).rfind(is_shared), low) {
+        conditions.push((range(table, key, low, None, at + 1, true)?, at + 1));
+    }
+    conditions.push((range(table, key, low, high, fixed, true)?, fixed));
+    Ok(conditions)
 }
 
 /// Returns the condition that the key's columns at the positions `part` have these values.
@@ -121,18 +132,38 @@ pub(crate) fn runs(table: &TableSchema, key: &RowKey) -> Vec<Range<usize>> {
     ends.tuple_windows().map(|(start, end)| start..end).collect()
 }
 
-fn range(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Option<&Key>, is_search: bool) -> Result<String, Error> {
+/// Returns the number of leading key columns that have the same value in all rows of a range. They must be omitted from ORDER BY: the
+/// server does not recognize an ENUM that is compared with a number as constant, and would sort the range.
+pub(crate) fn fixed_columns(key: &RowKey, low: Option<&Key>, high: Option<&Key>) -> usize {
+    let pairs = low.zip(high).into_iter().flat_map(|(low, high)| low.0.iter().zip(&high.0));
+    pairs
+        .take(key.columns.len() - 1)
+        .take_while(|(low, high)| low == high)
+        .count()
+}
+
+fn greatest_defined(kind: &ColumnKind) -> Option<u64> {
+    match kind {
+        ColumnKind::Enum { members } => Some(members.len() as u64),
+        ColumnKind::Set { members } => Some(u64::MAX >> (64 - members.len().clamp(1, 64))),
+        _ => None,
+    }
+}
+
+/// The first `shared` columns have the values of `low`.
+fn range(
+    table: &TableSchema,
+    key: &RowKey,
+    low: Option<&Key>,
+    high: Option<&Key>,
+    shared: usize,
+    is_search: bool,
+) -> Result<String, Error> {
     let names = comparands(table, key);
     let lows = low.map(|low| literals(table, key, low)).transpose()?;
     let highs = high.map(|high| literals(table, key, high)).transpose()?;
-    let pairs = lows.iter().flatten().zip(highs.iter().flatten());
-    let shared = pairs.take(names.len() - 1).take_while(|(low, high)| low == high).count();
     let column = |at: usize| {
-        let defined = match &table.columns[key.columns[at]].kind {
-            ColumnKind::Enum { members } => Some(members.len() as u64),
-            ColumnKind::Set { members } => Some(u64::MAX >> (64 - members.len().clamp(1, 64))),
-            _ => None,
-        };
+        let defined = greatest_defined(&table.columns[key.columns[at]].kind);
         // The bounds limit only the first column in which they differ.
         let limit = |values: &Option<Vec<String>>| values.as_ref().filter(|_| at == shared)?[at].parse().ok();
         RangeColumn {
@@ -211,8 +242,11 @@ mod tests {
             "`e` = 2 AND `b` > 5 AND `b` <= 9"
         );
         assert_eq!(
-            search_condition(&table, &index, Some(&low), None).unwrap(),
-            "(`e` IN (2, 3) AND (`e` IN (3) OR (`e` = 2 AND `b` > 5)))"
+            search_conditions(&table, &index, Some(&low), None).unwrap(),
+            [
+                ("`e` = 2 AND `b` > 5".into(), 1),
+                ("(`e` IN (2, 3) AND (`e` IN (3) OR (`e` = 2 AND `b` > 5)))".into(), 0)
+            ]
         );
         assert!(condition(&table, &index, Some(&low), None).unwrap().contains("`e` > 2"));
     }
