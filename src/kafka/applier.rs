@@ -329,7 +329,11 @@ impl<'a> KafkaApplier<'a> {
     async fn reset(&mut self, id: SchemaId) -> Result<(), KafkaError> {
         self.close_group().await?;
         let progress = self.owner.progress();
-        let table = progress.tables.get(id.0 as usize).filter(|table| table.key.is_none());
+        let can_revoke = self.sink.records.can_revoke_keyless_rows();
+        let table = progress
+            .tables
+            .get(id.0 as usize)
+            .filter(|table| can_revoke && table.key.is_none());
         let row = table.and_then(|table| progress.copy.iter().find(|row| row.table == table.name && !row.is_done));
         let row = CopyRow {
             rows: 0,
@@ -558,7 +562,9 @@ impl<'a> KafkaApplier<'a> {
             }
             Some(UnfinishedWork::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
             // If the copy is then interrupted, only a truncate record can revoke these rows.
-            Some(UnfinishedWork::KeylessCopy(row)) if self.sink.records.writes_truncates() && self.group.age >= limit / 3 => {
+            Some(UnfinishedWork::KeylessCopy(row))
+                if self.sink.records.can_revoke_keyless_rows() && self.group.age >= limit / 3 =>
+            {
                 return self.commit_copy(&row.clone()).await;
             }
             Some(UnfinishedWork::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {

@@ -540,7 +540,14 @@ fn whole_server_is_copied_with_its_accounts() {
     user.cluster
         .run(&user.target, &["CREATE ROLE reader", "GRANT SELECT ON hr.* TO reader"]);
     assert_failure(user.copy_server(&flags), &["account 0", "SELECT ON `hr`.*"]);
-    user.cluster.run(&user.target, &["DROP ROLE reader"]);
+    let namesake = [
+        "DROP ROLE reader",
+        "CREATE USER app@'10.%'",
+        "GRANT SELECT ON pay.* TO app@'10.%'",
+    ];
+    user.cluster.run(&user.target, &namesake);
+    assert_failure(user.copy_server(&flags), &["account 1", "SELECT ON `pay`.*"]);
+    user.cluster.run(&user.target, &["DROP USER app@'10.%'"]);
     assert_output(user.copy_server(&flags), 0, &["schema 2 1 0", "view 3 0 0"]);
     assert_eq!(user.on_target(schemas), "2");
     assert_eq!(user.difference(), None);

@@ -319,6 +319,66 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn switch_of_a_whole_server_leaves_nothing_out_silently() {
+    let [source, target] =
+        [("8.0", "all-old"), ("8.4", "all-new")].map(|(series, name)| servers::start_series(series, name, &[]));
+    let cluster = TestCluster::builder("all").tables(&["t"]).source(source).one_peer().build();
+    cluster.on_source(&[
+        "CREATE DATABASE reports",
+        "CREATE VIEW reports.everything AS SELECT * FROM {}.t",
+        "CREATE USER monitor",
+        "GRANT PROCESS ON *.* TO monitor",
+    ]);
+    let home = tempfile::TempDir::new().unwrap();
+    let run = |args: &[&str]| {
+        let mut command = cluster.peers.any().command(args);
+        command
+            .current_dir(&home)
+            .env("PEER_DATA_DIR", cluster.peers.any().data_dir())
+            .env("HOME", home.path())
+            .env_remove("XDG_CONFIG_HOME");
+        let output = command.stdin(Stdio::null()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{args:?}: {text}");
+        text
+    };
+    let [from, to] = [source, target].map(|server| format!("mysql://127.0.0.1:{}", server.port));
+    run(&["init", &from, &to, "--name", "all"]);
+    let file = home.path().join("all.toml");
+    let rules = cluster.expand("[[tables]]\nschema = \"{}\"\n[[tables]]\nschema = \"reports\"\n");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &rules).unwrap();
+    run(&["grants", "all.toml", "--apply"]);
+    run(&["submit", "all.toml", "--wait"]);
+    run(&["grants", "all", "--switch", "--objects", "--apply"]);
+    run(&["secret", "allow", "all-source", "--use", "write,switch"]);
+    run(&["secret", "allow", "all-target", "--use", "read,switch"]);
+    cluster.run(&target, &["SET GLOBAL read_only = ON"]);
+    let plan = run(&["switch", "all", "--objects", "--check"]);
+    assert!(plan.contains("account monitor@%"), "{plan}");
+    run(&["switch", "all", "--objects"]);
+    assert_eq!(
+        cluster.text(&target, "SELECT CAST(COUNT(*) AS CHAR) FROM reports.everything"),
+        "0"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn sessions_of_the_job_are_not_taken_for_a_local_account_of_the_same_name() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("namesake").site_tables().one_peer().build();
+    let namesake = format!("{:.30}_s@localhost", sites.schema.base);
+    prepare_switch(&sites, false);
+    sites.on_site(
+        0,
+        &[&format!("CREATE USER {namesake}"), &format!("GRANT ALL ON *.* TO {namesake}")],
+    );
+    sites.cli(&["switch", "0-1", "--check"]);
+    sites.on_site(0, &[&format!("DROP USER {namesake}")]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn switch_refuses_a_definer_that_is_stronger_on_the_target() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("stronger").site_tables().one_peer().build();

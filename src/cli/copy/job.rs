@@ -76,6 +76,8 @@ pub(super) struct JobChoice {
     /// The fallback if the binary log cannot be used.
     pub unlogged: JobSpec,
     pub earlier: Option<EarlierRun>,
+    /// Whether the target's triggers will be dropped before the job starts.
+    pub ignores_triggers: bool,
 }
 
 /// A job that has passed its checks.
@@ -88,15 +90,10 @@ pub(super) struct AcceptedJob {
 }
 
 impl JobChoice {
-    pub(super) fn drop_triggers(&mut self) {
-        let sinks = [&mut self.logged, &mut self.unlogged].map(|spec| spec.sink.as_mysql_mut());
-        sinks.into_iter().flatten().for_each(|sink| sink.drop_triggers = true);
-    }
-
     /// Checks the servers, and returns the job to run. An interrupted copy resumes with the job that it started with.
     pub(super) async fn accept(self, peer: &EmbeddedPeer, flags: &CopyCommand) -> Result<AcceptedJob, CommandError> {
         let lacks_tables = self.earlier.as_ref().is_some_and(|earlier| earlier.lacks_tables);
-        if lacks_tables && flags.existing_table.is_none() && self.earlier.is_some_and(|earlier| earlier.has_tables) {
+        if lacks_tables && flags.existing_table.is_none() && self.earlier.as_ref().is_some_and(|earlier| earlier.has_tables) {
             let found = "some of its tables were dropped on the target, and others may be in use";
             return Err(CommandError::failed(copy_fault(
                 "an earlier run cannot be resumed",
@@ -116,7 +113,7 @@ impl JobChoice {
             }
             if flags.restart || lacks_tables {
                 notes.push("A real run would discard the progress of an earlier run.".to_owned());
-                return AcceptedJob::check(peer, flags, spec.clone(), true, notes).await;
+                return self.check(peer, flags, spec, true, notes).await;
             }
             if flags.follow && spec.source.endpoint.ignores_binlog {
                 return Err(CommandError::usage(
@@ -127,9 +124,9 @@ impl JobChoice {
                 ));
             }
             notes.push("Resuming the copy that an earlier run began.".to_owned());
-            return AcceptedJob::check(peer, flags, spec.clone(), true, notes).await;
+            return self.check(peer, flags, spec, true, notes).await;
         }
-        let refusal = match AcceptedJob::check(peer, flags, self.logged, false, notes.clone()).await {
+        let refusal = match self.check(peer, flags, &self.logged, false, notes.clone()).await {
             Err(refusal) if !flags.follow => refusal,
             outcome => return outcome,
         };
@@ -146,19 +143,22 @@ impl JobChoice {
             "The binary log cannot be used{}, so the copy is exact only if the source is not being written. {effect}",
             cause.unwrap_or_default()
         ));
-        AcceptedJob::check(peer, flags, self.unlogged, false, notes).await
+        self.check(peer, flags, &self.unlogged, false, notes).await
     }
-}
 
-impl AcceptedJob {
     async fn check(
+        &self,
         peer: &EmbeddedPeer,
         flags: &CopyCommand,
-        spec: JobSpec,
+        spec: &JobSpec,
         is_resumed: bool,
         notes: Vec<String>,
-    ) -> Result<Self, CommandError> {
-        let checks = peer.check(&spec, is_resumed).await;
+    ) -> Result<AcceptedJob, CommandError> {
+        let mut checked = spec.clone();
+        if let Some(sink) = checked.sink.as_mysql_mut() {
+            sink.drop_triggers |= self.ignores_triggers;
+        }
+        let checks = peer.check(&checked, is_resumed).await;
         checks.refusals().or(()).map_err(CommandError::invalid)?;
         let mut warnings = checks.warnings();
         if let Some(unreached) = warnings
@@ -173,6 +173,7 @@ impl AcceptedJob {
         }
         let is_irrelevant = |code| match code {
             ErrorCode::CascadesToKafka | ErrorCode::SourceEngine => !flags.follow,
+            ErrorCode::TargetTriggers => self.ignores_triggers,
             ErrorCode::LockTablesPrivilege => spec.source.endpoint.ignores_binlog,
             // These findings matter only for a job in a cluster, or are handled by `peer copy` itself.
             ErrorCode::SourceTriggersAndEvents | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
@@ -184,14 +185,16 @@ impl AcceptedJob {
             finding.expected = reworded(&finding.expected);
             finding.fix = finding.fix.map(reworded);
         }
-        Ok(Self {
-            spec,
+        Ok(AcceptedJob {
+            spec: spec.clone(),
             is_resumed,
             warnings,
             notes,
         })
     }
+}
 
+impl AcceptedJob {
     pub(super) async fn submit(&self, peer: &EmbeddedPeer) -> Result<(), CommandError> {
         let submit = Submit {
             file: JobText::from_spec(self.spec.clone()),

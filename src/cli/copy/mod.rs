@@ -228,6 +228,7 @@ impl CopyCommand {
                 logged: logged.spec()?,
                 unlogged: unlogged.spec()?,
                 earlier,
+                ignores_triggers: false,
             }),
         };
         let peer = EmbeddedPeer::start(secrets.collect()).await?;

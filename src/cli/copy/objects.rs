@@ -12,7 +12,7 @@ use crate::mysql::objects::programs::ListedProgram;
 use crate::mysql::objects::{listing, programs, sequences};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::tables::triggers::triggers;
+use crate::mysql::sink::tables::triggers::{Trigger, triggers};
 use crate::mysql::sink::tables::{counters, create};
 use crate::mysql::source::{session, tables};
 
@@ -103,8 +103,17 @@ impl<'a> ObjectCopier<'a> {
         Ok(())
     }
 
-    /// Whether the tables in scope have triggers on the target, and all of them are copies of the source's.
-    pub(super) async fn has_only_copied_triggers(&mut self) -> Result<bool, Error> {
+    pub(super) async fn drop_triggers(&mut self, triggers: &[Trigger]) -> Result<(), Error> {
+        for trigger in triggers {
+            self.target
+                .execute(format!("DROP TRIGGER IF EXISTS {}", trigger.quoted()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the target's triggers on the tables in scope if all of them are copies of the source's, and otherwise none.
+    pub(super) async fn copied_triggers(&mut self) -> Result<Vec<Trigger>, Error> {
         let scope = &*self.scope;
         let tables = scope
             .tables()
@@ -119,10 +128,10 @@ impl<'a> ObjectCopier<'a> {
             };
             match scope.programs().find(is_original) {
                 Some(original) if copier.is_copied(original).await? => {}
-                _ => return Ok(false),
+                _ => return Ok(Vec::new()),
             }
         }
-        Ok(!found.is_empty())
+        Ok(found)
     }
 
     /// Creates all triggers if nothing has failed, and otherwise none, because a later run could not write to a table that has one.

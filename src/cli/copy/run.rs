@@ -28,6 +28,7 @@ use crate::core::health::summary::JobPhase;
 use crate::core::inventory::{ItemKind, ItemOutcome, UNLISTED};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::verify::report::{TableResult, VerifyReport};
+use crate::mysql::sink::tables::triggers::Trigger;
 use crate::mysql::source::binlog::positions::executed_in_every_form;
 use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
@@ -57,6 +58,8 @@ pub(super) struct CopyRun<'a> {
     is_json: bool,
     progress: ProgressDisplay,
     began: Instant,
+    /// The triggers that an earlier run has created. They would fire for the copied rows, so they are dropped and created again.
+    copied_triggers: Vec<Trigger>,
     /// Whether the target may have changed.
     has_begun: bool,
 }
@@ -72,6 +75,7 @@ impl<'a> CopyRun<'a> {
             is_json,
             progress: ProgressDisplay::new(),
             began: Instant::now(),
+            copied_triggers: Vec::new(),
             has_begun: false,
         }
     }
@@ -94,7 +98,9 @@ impl<'a> CopyRun<'a> {
             };
         }
         self.has_begun = true;
+        let triggers = std::mem::take(&mut self.copied_triggers);
         if let Some(mut objects) = self.objects().await? {
+            objects.drop_triggers(&triggers).await.map_err(failed)?;
             objects.create_schemas().await.map_err(failed)?;
             objects.close().await;
         }
@@ -131,11 +137,10 @@ impl<'a> CopyRun<'a> {
     async fn accept(&mut self, mut choice: JobChoice) -> Result<AcceptedJob, CommandError> {
         let may_replace = choice.earlier.is_some() || self.flags.existing_table.is_some();
         if may_replace && let Some(mut objects) = self.objects().await? {
-            // They would fire for the copied rows, and are created again at the end.
-            if objects.has_only_copied_triggers().await.map_err(failed)? {
-                choice.drop_triggers();
-            }
+            let triggers = objects.copied_triggers().await.map_err(failed)?;
             objects.close().await;
+            choice.ignores_triggers = !triggers.is_empty();
+            self.copied_triggers = triggers;
         }
         let job = choice.accept(self.peer, self.flags).await.map_err(|refusal| {
             let mut refusal = for_copy(refusal);
@@ -249,11 +254,7 @@ impl<'a> CopyRun<'a> {
 
     async fn is_source_written(&mut self, spec: Option<&JobSpec>) -> Result<bool, CommandError> {
         let mut source = session::connect(&self.ends.source).await.map_err(failed)?;
-        let has_changed = self
-            .scope
-            .has_changed(&mut source, !self.result.uses_binlog)
-            .await
-            .map_err(failed)?;
+        let has_changed = self.scope.has_changed(&mut source).await.map_err(failed)?;
         source.close().await;
         match spec.filter(|_| self.result.uses_binlog && !has_changed) {
             Some(spec) => self.has_replicated_writes(spec).await,

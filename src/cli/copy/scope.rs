@@ -211,9 +211,9 @@ impl CopyScope {
         TableName::new(self.target_schema(schema), table)
     }
 
-    /// Lists the source again, and returns whether an item was created, dropped or redefined. If `checks_rows`, also returns true if
-    /// the server reports a later write to a table.
-    pub(super) async fn has_changed(&self, source: &mut Session, checks_rows: bool) -> Result<bool, Error> {
+    /// Lists the source again, and returns whether an item was created, dropped or redefined, or the server reports a later
+    /// write to a table. That includes writes that are not in the binary log.
+    pub(super) async fn has_changed(&self, source: &mut Session) -> Result<bool, Error> {
         if self.is_whole_server {
             let is_new = |schema: &String| {
                 !self.schemas.contains(schema) && self.filter.selects(&ItemName::new(ItemKind::Schema, schema, ""), None)
@@ -239,7 +239,7 @@ impl CopyScope {
         let mut pairs = tables(&self.listing).zip(tables(&now));
         Ok(names(&self.listing) != names(&now)
             || programs(&self.listing).ne(programs(&now))
-            || checks_rows && pairs.any(|(before, after)| after.written_at > before.written_at))
+            || pairs.any(|(before, after)| after.written_at > before.written_at))
     }
 
     /// Returns the rules of a job that copies the selected tables, and any that are created later under a matching name.

@@ -56,9 +56,10 @@ impl RecordSpec {
         self.active_debezium()?.heartbeat_ms.map(Duration::from_millis)
     }
 
-    /// Whether consumers are told when a table is emptied.
-    pub fn writes_truncates(&self) -> bool {
+    /// Whether the job writes truncate records, in the same partition as all rows of a keyless table.
+    pub fn can_revoke_keyless_rows(&self) -> bool {
         match self.format {
+            _ if !self.partition_columns.is_empty() || !self.key_columns.is_empty() => false,
             RecordFormat::DebeziumJson => self.debezium.truncates,
             RecordFormat::CanalJson => self.canal.schema_changes,
             _ => false,

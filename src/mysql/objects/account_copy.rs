@@ -138,11 +138,17 @@ impl AccountScript {
             }
         }
         let on_target = held(target, &holders.join(" OR "));
+        // The server also applies the grants on schemas and tables that the same user name has for an overlapping host.
+        let namesakes = format!(
+            " UNION SELECT user, host, 0 FROM mysql.user WHERE user = {} AND (user, host) <> {own}",
+            quote::text(&self.user)
+        );
+        let (on_source, on_target) = (on_source + &namesakes, on_target + &namesakes);
         let existing = grants::of_accounts(target, &on_target).await?;
         match existing.gained_over(&grants::of_accounts(source, &on_source).await?) {
             None => Ok(()),
             Some(gained) => Err(target.unexpected(
-                format!("this account or one of its roles, with more privileges than on the source ({gained})"),
+                format!("this user name or one of its roles, with more privileges than on the source ({gained})"),
                 "no such account or role",
             )),
         }

@@ -109,7 +109,7 @@ pub(crate) fn search_conditions(
     // share such a column's value with `low` are searched first.
     let last_run = runs(table, key).last().map_or(0, |run| run.start);
     let is_shared = |at: &usize| *at < last_run || greatest_defined(&table.columns[key.columns[*at]].kind).is_some();
-    if let (Some(at), Some(_)) = ((fixed..key.columns.len() - 1).rfind(is_shared), low) {
+    if let (Some(at), Some(_), None) = ((0..key.columns.len() - 1).rfind(is_shared), low, high) {
         conditions.push((range(table, key, low, None, at + 1, true)?, at + 1));
     }
     conditions.push((range(table, key, low, high, fixed, true)?, fixed));
