@@ -96,6 +96,9 @@ pub(crate) enum ItemOutcome {
     Failed,
 }
 
+/// A remark on a verified item, which may be empty, or the reason for the item's failure.
+pub(crate) type ItemResult = Result<String, String>;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct InventoryItem {
     #[serde(flatten)]
@@ -260,8 +263,8 @@ impl CopyInventory {
         self.items.binary_search_by(|item| item.name.cmp(name)).ok()
     }
 
-    /// Records the result of a pending item: a remark, which may be empty, or the reason for its failure.
-    pub(crate) fn record(&mut self, name: &ItemName, result: Result<String, String>) {
+    /// Does nothing unless the item is pending.
+    pub(crate) fn record(&mut self, name: &ItemName, result: ItemResult) {
         let Some(at) = self.position(name).filter(|_| self.is_pending(name)) else {
             return;
         };

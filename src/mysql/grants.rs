@@ -214,6 +214,14 @@ pub(crate) async fn of_accounts(session: &mut Session, sql: &str) -> Result<Acco
     Ok(privileges)
 }
 
+/// Returns the privileges that a `GRANT` statement names, without their lists of columns.
+pub(crate) fn privileges_in(statement: &str) -> Vec<String> {
+    let privileges = parse(statement).into_iter().flat_map(|line| line.privileges);
+    privileges
+        .filter_map(|privilege| Some(privilege.split(" (").next()?.to_owned()))
+        .collect()
+}
+
 impl Line {
     fn names(&self, privilege: &str) -> bool {
         self.privileges

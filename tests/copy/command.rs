@@ -515,7 +515,12 @@ fn whole_server_is_copied_with_its_accounts() {
         "CREATE ROLE reader",
         "GRANT SELECT ON {}.* TO reader",
         "CREATE USER app IDENTIFIED BY 'p@ss/word' DEFAULT ROLE reader",
-        "GRANT PROCESS ON *.* TO app",
+        "GRANT PROCESS, SET_USER_ID ON *.* TO app",
+        "CREATE DEFINER = app FUNCTION reports.one() RETURNS INT DETERMINISTIC RETURN 1",
+        "CREATE VIEW reports.called AS SELECT reports.one()",
+        "GRANT EXECUTE ON reports.* TO app",
+        "CREATE USER partial",
+        "GRANT SELECT ON scratch.t TO partial",
         "GRANT EXECUTE ON PROCEDURE {}.place TO app",
         "CREATE VIEW reports.priced AS SELECT note = '_price' AS `é` FROM {}.audit",
     ]);
@@ -548,7 +553,7 @@ fn whole_server_is_copied_with_its_accounts() {
     user.cluster.run(&user.target, &namesake);
     assert_failure(user.copy_server(&flags), &["account 1", "SELECT ON `pay`.*"]);
     user.cluster.run(&user.target, &["DROP USER app@'10.%'"]);
-    assert_output(user.copy_server(&flags), 0, &["schema 2 1 0", "view 3 0 0"]);
+    assert_output(user.copy_server(&flags), 0, &["schema 2 1 0", "view 4 0 0"]);
     assert_eq!(user.on_target(schemas), "2");
     assert_eq!(user.difference(), None);
     for sql in [
@@ -562,6 +567,13 @@ fn whole_server_is_copied_with_its_accounts() {
         user.on_target("SELECT DEFAULT_ROLE_USER FROM mysql.default_roles WHERE USER = 'app'"),
         "reader"
     );
+
+    let accounts = |name: &str| user.copy_server(&["--include=view:reports.priced", "--users", "--include", name]);
+    assert_output(accounts("account:app@*"), 0, &["account 1"]);
+    user.cluster.on_source(&["REVOKE PROCESS ON *.* FROM app"]);
+    assert_failure(accounts("account:app@*"), &["other privileges"]);
+    assert_failure(accounts("account:partial@*"), &["GRANT SELECT ON `scratch`.`t`"]);
+    assert_eq!(user.on_target("SELECT user FROM mysql.user WHERE user = 'partial'"), "");
 }
 
 #[test]
@@ -612,8 +624,16 @@ fn rerun_works_after_a_dropped_schema_and_a_new_server_identity() {
 
     // The copy's own trigger is no obstacle. A table that may be in use is changed only with consent.
     let sync = ["--restart", "--existing-table", "sync"];
-    user.cluster.on_source(&["CALL {}.place(4)"]);
-    assert_output(user.copy(&sync), 0, &["trigger 1 0 0", "is equal"]);
+    user.cluster.on_source(&[
+        "CALL {}.place(4)",
+        "CREATE ROLE reader",
+        "CREATE USER app",
+        "GRANT reader TO app",
+        "SET DEFAULT ROLE reader FOR app",
+    ]);
+    let users = ["--users", "--include=account:app@*", "--include=account:reader@*"];
+    let with_users = user.copy(&[&sync[..], &users].concat());
+    assert_output(with_users, 0, &["trigger 1 0 0", "account 2", "is equal"]);
     user.cluster.run(&user.target, &["DROP DATABASE {}"]);
     user.follow_and_kill(|| {});
     user.cluster.run(&user.target, &["DROP TABLE {}.audit"]);

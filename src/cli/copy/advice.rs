@@ -34,8 +34,7 @@ const EQUIVALENTS: [(&str, &str); 8] = [
     (r"\b((?i:the|this|a|another|other|failed|running)) (?:job|task)\b", "$1 copy"),
 ];
 /// A clause that names a command of a cluster or a key of a job file.
-const INAPPLICABLE: &str =
-    r#"`peer |\[\[|\[sink\]|\[source\]|\bcopy file\b|\b(?:[a-z_]+ = (?:true|false|"|\{))|`(?:to|where|columns|merge|start)`"#;
+const INAPPLICABLE: &str = r#"`peer |`--limit`|\[\[|\[sink\]|\[source\]|\bcopy file\b|\b(?:[a-z_]+ = (?:true|false|"|\{))|`(?:to|where|columns|merge|start)`"#;
 
 pub(super) fn failed(error: Error) -> CommandError {
     CommandError::failed(error.fault())

@@ -128,6 +128,8 @@ impl CopyCommand {
         } else if self.restart && is_mysql && self.existing_table.is_none() {
             let found = "--existing-table is missing; it specifies what to do with the rows that are already copied";
             ("--restart", found, "add --existing-table sync")
+        } else if !self.users && self.include.iter().any(|pattern| pattern.starts_with("account:")) {
+            ("--include", "accounts are copied only on request", "add --users")
         } else if self.users && is_renamed {
             let found = "the schema has another name on the target, but the grants name the source's";
             ("--users", found, "keep the schema's name, or create the accounts yourself")

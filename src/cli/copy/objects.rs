@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cli::copy::scope::CopyScope;
-use crate::core::inventory::{ItemKind, ItemName, ItemOutcome};
+use crate::core::inventory::{ItemKind, ItemName, ItemOutcome, ItemResult};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -28,7 +28,7 @@ pub(super) struct ObjectCopier<'a> {
 ///
 /// # Errors
 /// The connection is gone, so that no other step can run.
-fn result_of(outcome: Result<(), Error>) -> Result<Result<String, String>, Error> {
+fn result_of(outcome: Result<(), Error>) -> Result<ItemResult, Error> {
     match outcome {
         Ok(()) => Ok(Ok(String::new())),
         Err(error) if error.is_connection_gone() => Err(error),
@@ -72,35 +72,54 @@ impl<'a> ObjectCopier<'a> {
         Ok(())
     }
 
-    async fn copy_sequence(&mut self, item: &ItemName) -> Result<Result<String, String>, Error> {
+    async fn copy_sequence(&mut self, item: &ItemName) -> Result<ItemResult, Error> {
         let from = TableName::new(&item.schema, &item.name);
         let to = self.scope.target_table(&item.schema, &item.name);
         result_of(sequences::copy(&mut self.source, &from, &mut self.target, &to).await)
     }
 
-    /// Copies the accounts, and the programs of these kinds. Accounts come first because they may be definers, and their grants last
-    /// because they may name the programs.
+    /// Copies the accounts, and the programs of these kinds. Accounts come first, because they may be definers. Their grants are run
+    /// again afterwards, because they may name the programs.
     pub(super) async fn copy_accounts_and_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
+        self.scope.check_accounts(&mut self.source, &mut self.target).await?;
         let mut refused = Vec::new();
         for account in self.scope.pending_accounts() {
-            match result_of(account.check_target(&mut self.source, &mut self.target).await)? {
-                Err(reason) => self.scope.inventory.record(&account.item(), Err(reason)),
-                Ok(_) if result_of(account.create(&mut self.target).await)?.is_err() => refused.push(account),
-                Ok(_) => {}
+            if account.create(&mut self.target).await?.is_some() {
+                refused.push(account);
             }
         }
         // An account's default roles may not have existed at the first attempt.
         for account in refused {
-            if let Err(reason) = result_of(account.create(&mut self.target).await)? {
+            if let Some(reason) = account.create(&mut self.target).await? {
                 self.scope.inventory.record(&account.item(), Err(reason));
             }
         }
-        self.copy_programs(kinds).await?;
         for account in self.scope.pending_accounts() {
-            let result = result_of(account.grant(&mut self.target).await)?;
+            account.grant(&mut self.target).await?;
+        }
+        self.copy_programs(kinds).await?;
+        // A role that is dropped is taken from the accounts that have it.
+        while self.drop_incomplete_accounts().await? {}
+        for account in self.scope.pending_accounts() {
+            let result = account.complete(&mut self.target).await?;
             self.scope.inventory.record(&account.item(), result);
         }
         Ok(())
+    }
+
+    /// Runs the grants of the new accounts, drops the accounts for which one fails, and returns whether there were any.
+    async fn drop_incomplete_accounts(&mut self) -> Result<bool, Error> {
+        let mut has_dropped = false;
+        for account in self.scope.pending_accounts() {
+            if let Some(mut reason) = account.grant(&mut self.target).await? {
+                if let Some(refusal) = account.undo(&mut self.target).await? {
+                    reason += &format!("; drop the incomplete account yourself, because {refusal}");
+                }
+                self.scope.inventory.record(&account.item(), Err(reason));
+                has_dropped = true;
+            }
+        }
+        Ok(has_dropped)
     }
 
     pub(super) async fn drop_triggers(&mut self, triggers: &[Trigger]) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use itertools::Itertools;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -231,7 +232,8 @@ impl<'a> CopyRun<'a> {
             view.text(WIDTH_DEFAULT)
                 .lines()
                 .skip(1)
-                .for_each(|line| self.progress.println(line));
+                .dedup()
+                .for_each(|line| self.progress.println(&reworded(line)));
         }
         self.result.comparison = Some(report);
     }

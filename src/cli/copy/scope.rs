@@ -100,7 +100,10 @@ impl CopyScope {
             .await
             .map_err(failed)?;
         scope.check()?;
-        scope.record_known_failures(target.is_some_and(|target| target.flavor().server().is_mariadb()));
+        scope.record_known_failures(target.as_ref().is_some_and(|target| target.flavor().server().is_mariadb()));
+        if let Some(target) = target {
+            scope.check_accounts(source, target).await.map_err(failed)?;
+        }
         Ok(scope)
     }
 
@@ -115,6 +118,7 @@ impl CopyScope {
             inventory: &self.inventory,
             needs_binlog: flags.follow,
             compares_definers: !flags.allow_stronger_definers,
+            granted: self.pending_accounts().iter().flat_map(AccountScript::privileges).collect(),
             definers: definers.map(|(user, _)| user).collect(),
         };
         let on_target = match target {
@@ -194,6 +198,20 @@ impl CopyScope {
 
     pub(super) fn programs(&self) -> impl Iterator<Item = &ListedProgram> {
         self.programs_of(&self.listing)
+    }
+
+    /// Records the accounts that the target already has, and those that it cannot be given.
+    pub(super) async fn check_accounts(&mut self, source: &mut Session, target: &mut Session) -> Result<(), Error> {
+        for account in self.pending_accounts() {
+            let result = match account.check(source, target).await {
+                Err(error) if error.is_missing_privilege() => Some(Err("the target's accounts cannot be read".to_owned())),
+                result => result?,
+            };
+            result
+                .into_iter()
+                .for_each(|result| self.inventory.record(&account.item(), result));
+        }
+        Ok(())
     }
 
     pub(super) fn pending_accounts(&self) -> Vec<AccountScript> {

@@ -1,17 +1,20 @@
-//! Copies accounts and roles with all their grants, for `peer copy --users`. The password of an existing account is never changed.
+//! Copies accounts and roles with all their grants, for `peer copy --users`. An existing account is compared, but never changed.
 
 use std::fmt;
 
-use crate::core::inventory::{ItemKind, ItemName};
+use crate::core::inventory::{ItemKind, ItemName, ItemResult};
 use crate::core::printable::one_line;
 use crate::core::sql::token::{Escapes, SqlToken, spanned};
+use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::objects::copied;
 use crate::mysql::session::Session;
 use crate::mysql::{grants, quote};
 
 /// The users that servers, their packages and hosting services create for themselves, in addition to `mysql.*`.
 const BUILT_IN_USERS: [&str; 5] = ["root", "mariadb.sys", "mysql", "debian-sys-maint", "rdsadmin"];
+const READ_SETTINGS: &str = "SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */";
 /// Clauses that MySQL 8.0 prints for every account, and that other servers do not know.
 const DEFAULT_CLAUSES: [&str; 3] = [
     " PASSWORD HISTORY DEFAULT",
@@ -20,8 +23,8 @@ const DEFAULT_CLAUSES: [&str; 3] = [
 ];
 
 /// The errors of CREATE USER whose messages are known not to quote the statement: a missing privilege, an existing account, a
-/// missing plugin, a malformed hash, and a missing role.
-const PRINTABLE_ERRORS: [u16; 5] = [1227, 1396, 1524, 1827, 3162];
+/// malformed hash, and a missing role.
+const PRINTABLE_ERRORS: [u16; 4] = [1227, 1396, 1827, 3162];
 
 /// All accounts and roles of the source, except the built-in ones and the account that runs the copy on the target.
 pub(crate) struct SourceAccounts {
@@ -53,9 +56,7 @@ impl SourceAccounts {
     }
 
     async fn read_scripts(&self, source: &mut Session) -> Result<Vec<AccountScript>, Error> {
-        source
-            .execute("SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */")
-            .await?;
+        source.execute(READ_SETTINGS).await?;
         let mut scripts = Vec::new();
         let sql = "SELECT user, host FROM mysql.user WHERE user NOT LIKE 'mysql.%' ORDER BY 1, 2";
         for (user, host) in source.rows::<(String, String)>(sql).await? {
@@ -73,12 +74,19 @@ pub(crate) struct AccountScript {
     user: String,
     /// Empty for a role of MariaDB.
     host: String,
+    is_mariadb_role: bool,
     create: String,
     /// `create` without its password hashes.
     shown: String,
-    /// The plugin and the password hash, by which an account from an earlier run is recognized.
-    credentials: Option<(String, Vec<u8>)>,
+    credentials: Credentials,
     grants: Vec<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Credentials {
+    plugin: String,
+    hash: Vec<u8>,
+    has_second_password: bool,
 }
 
 /// Everything that is executed, except for the password hashes.
@@ -93,7 +101,8 @@ impl AccountScript {
     async fn read(source: &mut Session, user: String, host: String, target: Flavor) -> Result<Self, Error> {
         let flavor = source.flavor();
         let grantee = flavor.grantee(&user, &host);
-        let create = if flavor.server().is_mariadb() && host.is_empty() {
+        let is_mariadb_role = flavor.server().is_mariadb() && host.is_empty();
+        let create = if is_mariadb_role {
             format!("CREATE ROLE {grantee}")
         } else {
             let create: Option<String> = source.first(format!("SHOW CREATE USER {grantee}")).await?;
@@ -103,11 +112,13 @@ impl AccountScript {
             return Err(source.unexpected("another statement", format!("the definition of {grantee}")));
         };
         let lines = source.rows::<String>(format!("SHOW GRANTS FOR {grantee}")).await?;
+        let grants = lines.iter().filter_map(|line| grant_for(line, &user, &grantee));
         Ok(Self {
-            credentials: credentials(source, &user, &host).await?,
-            grants: lines.iter().filter_map(|line| grant_for(line, &user, &grantee)).collect(),
+            credentials: credentials(source, &user, &host).await?.unwrap_or_default(),
+            grants: grants.map(|grant| translated_grant(grant, &grantee, target)).collect(),
             user,
             host,
+            is_mariadb_role,
             create,
             shown,
         })
@@ -117,8 +128,66 @@ impl AccountScript {
         ItemName::new(ItemKind::Account, "", &format!("{}@{}", self.user, self.host))
     }
 
-    /// Checks that this account gains no privilege from the accounts and roles of the same names that the target already has.
-    pub(crate) async fn check_target(&self, source: &mut Session, target: &mut Session) -> Result<(), Error> {
+    /// Returns the privileges that an account must have to grant this one's.
+    pub(crate) fn privileges(&self) -> impl Iterator<Item = String> {
+        self.grants.iter().flat_map(|grant| grants::privileges_in(grant))
+    }
+
+    fn host_on(&self, target: &Session) -> &str {
+        if self.is_mariadb_role && !target.flavor().server().is_mariadb() {
+            "%"
+        } else {
+            &self.host
+        }
+    }
+
+    fn is_public_role(&self) -> bool {
+        self.is_mariadb_role && self.user == "PUBLIC"
+    }
+
+    /// Returns the account's result if that is already certain, and `None` if it can be created. Writes nothing.
+    pub(crate) async fn check(&self, source: &mut Session, target: &mut Session) -> Result<Option<ItemResult>, Error> {
+        let plugin = &self.credentials.plugin;
+        let is_active = format!(
+            "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_NAME = {}",
+            quote::text(plugin)
+        );
+        let reason = if self.is_public_role() && !target.flavor().server().is_mariadb() {
+            "MySQL has no role that every account holds".to_owned()
+        } else if let Some(found) = self.read_copy(target).await? {
+            let is_same = found.to_string() == self.to_string() || copied::is_recorded(target, &self.digest_with(&found)).await;
+            if is_same && found.credentials.hash == self.credentials.hash {
+                return Ok(Some(Ok(String::new())));
+            }
+            "the target has this account with another password, other options or other privileges; to copy the source's, drop the \
+             account on the target first"
+                .to_owned()
+        } else if !plugin.is_empty() && self.shown.contains(plugin) && !target.exists(is_active).await? {
+            format!("the target has not enabled its authentication plugin {plugin}")
+        } else if let Some(gained) = self.gained_privileges(source, target).await? {
+            format!("the target has its user name or one of its roles with more privileges, which it would gain: {gained}")
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(Err(reason)))
+    }
+
+    /// Reads the target's account of this name.
+    async fn read_copy(&self, target: &mut Session) -> Result<Option<Self>, Error> {
+        let host = self.host_on(target).to_owned();
+        target.execute(READ_SETTINGS).await?;
+        if credentials(target, &self.user, &host).await?.is_none() {
+            return Ok(None);
+        }
+        Self::read(target, self.user.clone(), host, target.flavor()).await.map(Some)
+    }
+
+    fn digest_with(&self, copy: &Self) -> String {
+        hex256(format!("{self}\0{copy}").as_bytes())
+    }
+
+    /// Lists the privileges that this account would gain from the accounts and roles that the target already has.
+    async fn gained_privileges(&self, source: &mut Session, target: &mut Session) -> Result<Option<String>, Error> {
         let own = format!("({}, {})", quote::text(&self.user), quote::text(&self.host));
         let held = |session: &Session, holders: &str| {
             let held = session.flavor().held_roles();
@@ -127,89 +196,96 @@ impl AccountScript {
         let on_source = held(source, &format!("(user, host) = {own}"));
         let mut holders = vec!["FALSE".to_owned()];
         for (user, host, _) in source.rows::<(String, String, bool)>(&on_source).await? {
-            // Whoever has the password of an existing account can already use it.
-            if (&user, &host) != (&self.user, &self.host) || !self.has_password() {
-                let hosts = if host.is_empty() {
-                    "'', '%'".into()
-                } else {
-                    quote::text(&host)
-                };
-                holders.push(format!("user = {} AND host IN ({hosts})", quote::text(&user)));
-            }
+            let hosts = if host.is_empty() {
+                "'', '%'".into()
+            } else {
+                quote::text(&host)
+            };
+            holders.push(format!("user = {} AND host IN ({hosts})", quote::text(&user)));
         }
         let on_target = held(target, &holders.join(" OR "));
         // The server also applies the grants on schemas and tables that the same user name has for an overlapping host.
         let namesakes = format!(
-            " UNION SELECT user, host, 0 FROM mysql.user WHERE user = {} AND (user, host) <> {own}",
+            " UNION SELECT user, host, 0 FROM mysql.user WHERE user = {}",
             quote::text(&self.user)
         );
-        let (on_source, on_target) = (on_source + &namesakes, on_target + &namesakes);
-        let existing = grants::of_accounts(target, &on_target).await?;
-        match existing.gained_over(&grants::of_accounts(source, &on_source).await?) {
-            None => Ok(()),
-            Some(gained) => Err(target.unexpected(
-                format!("this user name or one of its roles, with more privileges than on the source ({gained})"),
-                "no such account or role",
-            )),
-        }
+        let existing = grants::of_accounts(target, &(on_target + &namesakes)).await?;
+        Ok(existing.gained_over(&grants::of_accounts(source, &(on_source + &namesakes)).await?))
     }
 
-    fn has_password(&self) -> bool {
-        self.credentials.as_ref().is_some_and(|(_, hash)| !hash.is_empty())
-    }
-
-    /// Creates the account without its privileges, unless it exists with the same password.
-    pub(crate) async fn create(&self, target: &mut Session) -> Result<(), Error> {
-        let is_role = self.host.is_empty() && !self.has_password();
-        let host = if is_role && !target.flavor().server().is_mariadb() {
-            "%"
-        } else {
-            &self.host
-        };
-        match credentials(target, &self.user, host).await? {
-            // MariaDB has this role even if `mysql.user` does not list it.
-            None if is_role && self.user == "PUBLIC" && host.is_empty() => Ok(()),
-            None => self.execute_create(target).await,
-            found if found == self.credentials => Ok(()),
-            Some((_, hash)) if is_role && hash.is_empty() => Ok(()),
-            Some(_) => Err(target.unexpected(
-                "an account of this name with another password, which was not changed",
-                "no such account",
-            )),
-        }
-    }
-
-    async fn execute_create(&self, target: &mut Session) -> Result<(), Error> {
+    /// Creates the account without its privileges. Returns why the server refused, if it did.
+    pub(crate) async fn create(&self, target: &mut Session) -> Result<Option<String>, Error> {
         target.execute("SET SESSION sql_mode = ''").await?;
-        let Err(error) = target.execute_one(self.create.as_bytes(), target.call_limit()).await else {
-            return Ok(());
+        let created = match self.is_mariadb_role {
+            // MariaDB has this role even if `mysql.user` does not list it.
+            true if self.is_public_role() => Ok(()),
+            // MySQL cannot prepare this statement, which has no text from the source other than a quoted name.
+            true => target.execute(&self.create).await.map(drop),
+            false => target.execute_one(self.create.as_bytes(), target.call_limit()).await,
         };
-        let Some(code) = error.server_code().filter(|code| !PRINTABLE_ERRORS.contains(code)) else {
-            return Err(error);
-        };
-        let plugin = self.credentials.as_ref().map_or("", |(plugin, _)| plugin);
-        Err(target.unexpected(
-            format!("error {code} from CREATE USER"),
-            format!("a server that supports the account's options and its plugin {plugin}"),
-        ))
+        match created {
+            Err(Error::Server { code, .. }) if !PRINTABLE_ERRORS.contains(&code) => Ok(Some(format!(
+                "the target refuses its CREATE USER statement with error {code}"
+            ))),
+            created => refusal(created, &self.shown),
+        }
     }
 
-    /// Grants the privileges and roles. The objects and roles that they name must exist.
-    pub(crate) async fn grant(&self, target: &mut Session) -> Result<(), Error> {
+    /// Runs all grants. Returns why the server refused the first of them, if any.
+    pub(crate) async fn grant(&self, target: &mut Session) -> Result<Option<String>, Error> {
+        let mut first = None;
         for grant in &self.grants {
-            target.execute_one(grant.as_bytes(), target.call_limit()).await?;
+            first = first.or(refusal(
+                target.execute_one(grant.as_bytes(), target.call_limit()).await,
+                grant,
+            )?);
         }
-        Ok(())
+        Ok(first)
+    }
+
+    /// Drops the account that `create` has created, because with only some of its statements it may be stronger than the source's.
+    pub(crate) async fn undo(&self, target: &mut Session) -> Result<Option<String>, Error> {
+        let kind = if self.is_mariadb_role { "ROLE" } else { "USER" };
+        let sql = format!("DROP {kind} {}", target.flavor().grantee(&self.user, self.host_on(target)));
+        refusal(target.execute(&sql).await.map(drop), &sql)
+    }
+
+    /// Records the complete account for `check`, and returns its result.
+    pub(crate) async fn complete(&self, target: &mut Session) -> Result<ItemResult, Error> {
+        let Some(copy) = self.read_copy(target).await? else {
+            return Ok(Err("the target does not list it after its creation".to_owned()));
+        };
+        copied::record(target, &self.digest_with(&copy)).await?;
+        let remark = "without its secondary password, which cannot be copied";
+        Ok(Ok(if self.credentials.has_second_password { remark } else { "" }.to_owned()))
     }
 }
 
-async fn credentials(session: &mut Session, user: &str, host: &str) -> Result<Option<(String, Vec<u8>)>, Error> {
+/// Returns why the server refused a statement, if it did.
+fn refusal(outcome: Result<(), Error>, statement: &str) -> Result<Option<String>, Error> {
+    let Err(error) = outcome else { return Ok(None) };
+    let reason = match &error {
+        _ if error.is_missing_privilege() => "the account on the target must itself have these privileges WITH GRANT OPTION",
+        Error::Server { message, .. } => message.reveal(),
+        _ => return Err(error),
+    };
+    Ok(Some(format!("the target refuses {}: {reason}", one_line(statement))))
+}
+
+async fn credentials(session: &mut Session, user: &str, host: &str) -> Result<Option<Credentials>, Error> {
     let sql = format!(
-        "SELECT plugin, CAST(IFNULL(authentication_string, '') AS BINARY) FROM mysql.user WHERE (user, host) = ({}, {})",
+        "SELECT plugin, CAST(IFNULL(authentication_string, '') AS BINARY), \
+         FALSE /*!80014 OR JSON_EXTRACT(User_attributes, '$.additional_password') IS NOT NULL */ \
+         FROM mysql.user WHERE (user, host) = ({}, {})",
         quote::text(user),
         quote::text(host)
     );
-    session.first(sql).await
+    let found = session.first(sql).await?;
+    Ok(found.map(|(plugin, hash, has_second_password)| Credentials {
+        plugin,
+        hash,
+        has_second_password,
+    }))
 }
 
 /// Returns a CREATE USER or CREATE ROLE statement with each password hash replaced. `None` if the statement may do more than create one
@@ -240,6 +316,18 @@ fn translated(create: String, target: Flavor) -> String {
     let create = create.replacen(" IDENTIFIED BY PASSWORD '", " IDENTIFIED WITH mysql_native_password AS '", 1);
     let unknown = DEFAULT_CLAUSES.iter().filter(|_| !target.has_dynamic_privileges());
     unknown.fold(create, |create, clause| create.replacen(clause, "", 1))
+}
+
+/// Adapts the result of `grant_for` to the target.
+fn translated_grant(grant: String, grantee: &str, target: Flavor) -> String {
+    let role = grant.strip_prefix("SET DEFAULT ROLE ");
+    match role.and_then(|role| role.strip_suffix(&format!(" FOR {grantee}"))) {
+        Some(role) if !target.server().is_mariadb() => format!("ALTER USER {grantee} DEFAULT ROLE {role}"),
+        _ if target.definer_privileges().contains(&"SET_ANY_DEFINER") && grant.contains(" ON *.* TO ") => {
+            grant.replacen("SET_USER_ID", "SET_ANY_DEFINER,ALLOW_NONEXISTENT_DEFINER", 1)
+        }
+        _ => grant,
+    }
 }
 
 /// Returns a line of SHOW GRANTS without the credentials that MariaDB appends. `None` if the line is about another account, as

@@ -11,8 +11,8 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 
-/// The privileges that are copied. None of them extends beyond a schema.
-const COPIED_PRIVILEGES: [&str; 18] = [
+/// The privileges that do not extend beyond a schema. A switch copies only these.
+pub(super) const SCHEMA_PRIVILEGES: [&str; 18] = [
     "SELECT",
     "INSERT",
     "UPDATE",
@@ -176,7 +176,7 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
         {
             let schema = schema.to_owned();
             let object = kind.zip(object);
-            grants.extend(COPIED_PRIVILEGES.contains(&privilege.as_str()).then_some(SchemaGrant {
+            grants.extend(SCHEMA_PRIVILEGES.contains(&privilege.as_str()).then_some(SchemaGrant {
                 schema,
                 object,
                 column,
@@ -253,7 +253,7 @@ fn attributes(account: &AccountDefinition) -> String {
 
 /// Returns the `GRANT` statement for a grant; `None` if that kind of grant is not copied.
 fn grant_statement(grant: &SchemaGrant, account: &str) -> Option<String> {
-    let privilege = COPIED_PRIVILEGES.iter().find(|known| **known == grant.privilege)?;
+    let privilege = SCHEMA_PRIVILEGES.iter().find(|known| **known == grant.privilege)?;
     let column = grant
         .column
         .as_ref()

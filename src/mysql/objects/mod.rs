@@ -3,6 +3,7 @@
 
 pub(crate) mod account_copy;
 pub(crate) mod accounts;
+mod copied;
 pub(crate) mod listing;
 pub(crate) mod privileges;
 pub(crate) mod program_copy;

@@ -1,6 +1,6 @@
 //! The privileges that `peer copy` needs for an inventory and that its two accounts lack, so that one run can name them all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
 
@@ -10,6 +10,7 @@ use crate::core::scope::protected_schemas::{META_SCHEMA_DEFAULT, shadow_schema};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
+use crate::mysql::objects::accounts::SCHEMA_PRIVILEGES;
 use crate::mysql::objects::listing::reads_routines;
 use crate::mysql::session::Session;
 
@@ -28,6 +29,8 @@ pub(crate) struct CopyNeeds<'a> {
     pub compares_definers: bool,
     /// The user names of the programs' definers.
     pub definers: Vec<&'a str>,
+    /// The privileges that the copied accounts have on any object.
+    pub granted: BTreeSet<String>,
 }
 
 /// Collects the privileges that an account lacks, by the scope of their `GRANT`.
@@ -56,6 +59,14 @@ impl<'a> MissingGrants<'a> {
                 .entry("*.*".into())
                 .or_default()
                 .push(self.grants.name_of(privilege));
+        }
+    }
+
+    fn for_reading_routines(&mut self) {
+        match self.grants.flavor().has_dynamic_privileges() {
+            _ if reads_routines(self.grants) => {}
+            true => self.global("SHOW_ROUTINE"),
+            false => self.on_schema(&["SELECT"], "mysql"),
         }
     }
 
@@ -88,11 +99,7 @@ impl CopyNeeds<'_> {
                 ItemKind::View => missing.on_schema(&["SHOW VIEW"], &item.schema),
                 ItemKind::Trigger => missing.on_schema(&["TRIGGER"], &item.schema),
                 ItemKind::Event => missing.on_schema(&["EVENT"], &item.schema),
-                ItemKind::Function | ItemKind::Procedure if reads_routines(grants) => {}
-                ItemKind::Function | ItemKind::Procedure if grants.flavor().has_dynamic_privileges() => {
-                    missing.global("SHOW_ROUTINE")
-                }
-                ItemKind::Function | ItemKind::Procedure => missing.on_schema(&["SELECT"], "mysql"),
+                ItemKind::Function | ItemKind::Procedure => missing.for_reading_routines(),
                 _ => {}
             }
             if item.kind == ItemKind::Table && item.name == UNLISTED {
@@ -137,6 +144,16 @@ impl CopyNeeds<'_> {
             ["CREATE USER", "GRANT OPTION"]
                 .into_iter()
                 .for_each(|privilege| missing.global(privilege));
+        }
+        for privilege in &self.granted {
+            match privilege.as_str() {
+                "USAGE" | "PROXY" => {}
+                "ALL PRIVILEGES" => SCHEMA_PRIVILEGES.into_iter().for_each(|privilege| missing.global(privilege)),
+                privilege => missing.global(privilege),
+            }
+        }
+        if self.has(&[ItemKind::Function, ItemKind::Procedure]) {
+            missing.for_reading_routines();
         }
         let sql =
             "SELECT @@GLOBAL.log_bin AND NOT @@GLOBAL.log_bin_trust_function_creators, SUBSTRING_INDEX(CURRENT_USER(), '@', 1)";

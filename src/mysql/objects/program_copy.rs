@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use regex::{NoExpand, Regex};
 
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
-use crate::core::inventory::ItemName;
-use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use crate::core::inventory::{ItemName, ItemResult};
 use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
+use crate::mysql::objects::copied;
 use crate::mysql::objects::programs::{self, ListedProgram};
 use crate::mysql::session::Session;
 use crate::mysql::{grants, quote};
@@ -17,13 +17,6 @@ use crate::mysql::{grants, quote};
 const NEEDS_GLOBAL_PRIVILEGE: u16 = 1227;
 /// Error code when the account may not create a trigger or function because binary logging is enabled.
 const NEEDS_SUPER_WITH_BINLOG: u16 = 1419;
-
-/// A table of the meta schema. Two servers may print one definition differently, so it records which texts belong together. That lets a
-/// later run recognize the objects that an earlier one created.
-const COPIED_TABLE: &str = "copied_object";
-
-/// A remark on the created object, which may be empty, or the reason why the object was not created.
-pub(crate) type ProgramResult = Result<String, String>;
 
 pub(crate) struct ProgramCopier<'a> {
     source: &'a mut Session,
@@ -59,7 +52,7 @@ impl<'a> ProgramCopier<'a> {
     ///
     /// # Errors
     /// A server is unreachable. An object that a server refuses is only reported.
-    pub(crate) async fn copy(&mut self, programs: &[&ListedProgram]) -> Result<Vec<(ItemName, ProgramResult)>, Error> {
+    pub(crate) async fn copy(&mut self, programs: &[&ListedProgram]) -> Result<Vec<(ItemName, ItemResult)>, Error> {
         let mut results = Vec::new();
         let mut pending = Vec::new();
         for program in programs {
@@ -116,7 +109,7 @@ impl<'a> ProgramCopier<'a> {
         })
     }
 
-    async fn create(&mut self, program: &ListedProgram, mut definition: ObjectDefinition) -> Result<ProgramResult, Error> {
+    async fn create(&mut self, program: &ListedProgram, mut definition: ObjectDefinition) -> Result<ItemResult, Error> {
         let own = self.own.clone();
         let wanted = with_definer(&definition.statement, &own);
         self.target.execute("SET NAMES utf8mb4; SET SESSION sql_mode = ''").await?;
@@ -168,38 +161,23 @@ impl<'a> ProgramCopier<'a> {
     }
 
     /// Checks that an existing object has the source's definition.
-    async fn recognize(&mut self, object: &ServerObject, wanted: &str) -> Result<ProgramResult, Error> {
-        if let Some(digest) = self.text_pair(object, wanted).await? {
-            let table = quote::qualified(META_SCHEMA_DEFAULT, COPIED_TABLE);
-            let recorded = self
-                .target
-                .exists(format!("SELECT 1 FROM {table} WHERE digest = '{digest}'"))
-                .await;
-            if !recorded.unwrap_or(false) {
+    async fn recognize(&mut self, object: &ServerObject, wanted: &str) -> Result<ItemResult, Error> {
+        match self.text_pair(object, wanted).await? {
+            Some(digest) if !copied::is_recorded(self.target, &digest).await => {
                 let reason = "the target has a different definition under this name; to copy the source's definition, drop the \
                     object on the target first";
-                return Ok(Err(reason.to_owned()));
+                Ok(Err(reason.to_owned()))
             }
+            _ => Ok(Ok(String::new())),
         }
-        Ok(Ok(String::new()))
     }
 
-    /// Records a new object for `recognize`. If that fails, a later run asks the user to drop the object.
+    /// Records a new object for `recognize`.
     async fn remember(&mut self, object: &ServerObject, wanted: &str) -> Result<(), Error> {
-        let recording = async {
-            let Some(digest) = self.text_pair(object, wanted).await? else {
-                return Ok(0);
-            };
-            let table = quote::qualified(META_SCHEMA_DEFAULT, COPIED_TABLE);
-            let sql = format!(
-                "CREATE TABLE IF NOT EXISTS {table} (digest BINARY(64) PRIMARY KEY) ENGINE=InnoDB; \
-                 INSERT IGNORE INTO {table} VALUES ('{digest}')"
-            );
-            self.target.execute(sql).await
-        };
-        match recording.await {
+        match self.text_pair(object, wanted).await {
+            Ok(Some(digest)) => copied::record(self.target, &digest).await,
             Err(error) if error.is_connection_gone() => Err(error),
-            Ok(_) | Err(_) => Ok(()),
+            Ok(None) | Err(_) => Ok(()),
         }
     }
 
