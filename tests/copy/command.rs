@@ -340,11 +340,11 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     assert_output(user.copy(&["--restart"]), 2, &["--existing-table"]);
 
     // The DDL is a view, because new tables can arrive faster than a job on a busy machine creates them.
-    let writes: [(u64, fn(u64) -> String); 2] = [
-        (1000, |n| format!("INSERT INTO customers (name) VALUES ('{n}')")),
-        (100, |n| format!("CREATE VIEW new_{n} AS SELECT 1 AS id")),
+    let writes: [fn(u64) -> String; 2] = [
+        |n| format!("INSERT INTO customers (name) VALUES ('{n}')"),
+        |n| format!("CREATE VIEW new_{n} AS SELECT 1 AS id"),
     ];
-    for (pause_ms, write) in writes {
+    for (pause_ms, write) in [1000, 100].into_iter().zip(writes) {
         let writer = Writer::start(
             user.cluster.source,
             &user.cluster.schema.base,
@@ -517,8 +517,8 @@ fn whole_server_is_copied_with_its_accounts() {
         "CREATE USER app IDENTIFIED BY 'p@ss/word' DEFAULT ROLE reader",
         "GRANT PROCESS, SET_USER_ID ON *.* TO app",
         "CREATE DEFINER = app FUNCTION reports.one() RETURNS INT DETERMINISTIC RETURN 1",
-        "CREATE VIEW reports.called AS SELECT reports.one()",
         "GRANT EXECUTE ON reports.* TO app",
+        "CREATE VIEW reports.called AS SELECT reports.one()",
         "CREATE USER partial",
         "GRANT SELECT ON scratch.t TO partial",
         "GRANT EXECUTE ON PROCEDURE {}.place TO app",

@@ -19,6 +19,9 @@ const BUCKET_BYTES_MAX: u64 = 128 << 20;
 /// Memory for a held row in addition to `Row::memory_bytes`.
 const ROW_OVERHEAD_BYTES: u64 = 128;
 
+/// The number of rows, and the sums of their digests by bucket.
+type TableSummary = (u64, Vec<u64>);
+
 #[derive(Debug)]
 pub(super) struct KeylessPass {
     /// The buckets that may still differ; `None` as long as all rows have fitted in memory.
@@ -88,8 +91,8 @@ impl KeylessPass {
         self.may_have_moved = self.pending.is_some();
     }
 
-    /// Ends the reading, and returns the held rows. Unless these are all rows, also returns the number of all rows and their sums.
-    pub(super) fn take(&mut self) -> (Vec<(RowHash, Row)>, Option<(u64, Vec<u64>)>) {
+    /// Ends the reading, and returns the held rows. Unless these are all rows, also returns the summary of all rows.
+    pub(super) fn take(&mut self) -> (Vec<(RowHash, Row)>, Option<TableSummary>) {
         self.bytes = 0;
         let of_all_rows = (std::mem::take(&mut self.count), std::mem::take(&mut self.sums));
         (std::mem::take(&mut self.rows), self.pending.is_some().then_some(of_all_rows))
