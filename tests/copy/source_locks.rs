@@ -307,6 +307,7 @@ async fn writers_do_not_queue_behind_a_pending_table_lock() {
         run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (2)")).await
     };
     let ((), rows) = tokio::join!(writing, scanned_rows(request));
+    writer.query_drop("COMMIT").await.unwrap();
     assert!(rows <= Some(1), "the open transaction's row was read");
 }
 
