@@ -1,15 +1,17 @@
-//! Everything that `peer copy` is asked to copy, and what became of each item (docs/guides/copy.md#inventory).
+//! Everything that `peer copy` or `peer switch --objects` is asked to copy, and what became of each item
+//! (docs/guides/copy.md#inventory).
 //!
-//! An item counts as verified only if a step says so, so an item that no step handles fails the copy.
+//! An item counts as verified only if a step says so, so an item that no step handles fails the command.
 
 use std::fmt;
 use std::str::FromStr;
 
+use itertools::Itertools;
 use serde::Serialize;
 
-use crate::core::cutover::server_command::ObjectKind;
+use crate::core::cutover::server_command::{ObjectKind, ServerObject};
 use crate::core::glob::matches_glob;
-use crate::core::printable::one_line;
+use crate::core::printable::{abbreviated_list, one_line};
 
 /// The name of an item that stands for objects that the account cannot list.
 pub(crate) const UNLISTED: &str = "*";
@@ -80,6 +82,15 @@ impl ItemName {
     }
 }
 
+impl From<&ServerObject> for ItemName {
+    fn from(object: &ServerObject) -> Self {
+        match object.kind {
+            ObjectKind::User => Self::new(ItemKind::Account, "", &format!("{}@{}", object.name, object.scope)),
+            kind => Self::new(kind.into(), &object.scope, &object.name),
+        }
+    }
+}
+
 impl fmt::Display for ItemName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.qualified())
@@ -98,6 +109,16 @@ pub(crate) enum ItemOutcome {
 
 /// A remark on a verified item, which may be empty, or the reason for the item's failure.
 pub(crate) type ItemResult = Result<String, String>;
+
+/// Returns the result for a view or a stored program that the target has.
+pub(crate) fn definition_result(is_same: bool) -> ItemResult {
+    if is_same {
+        return Ok(String::new());
+    }
+    let reason = "the target has a different definition, sql_mode or time zone under this name, as SHOW CREATE reveals; to copy the \
+        source's definition, drop the object on the target first";
+    Err(reason.to_owned())
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct InventoryItem {
@@ -169,6 +190,13 @@ pub(crate) struct ItemFilter {
 }
 
 impl ItemFilter {
+    pub(crate) fn excluding(patterns: &[String]) -> Self {
+        Self {
+            includes: Vec::new(),
+            excludes: patterns.iter().map(|text| ItemPattern::new(text, None)).collect(),
+        }
+    }
+
     /// Returns the includes that restrict items of this kind. Accounts are chosen separately from everything else.
     pub(crate) fn includes_for(&self, kind: ItemKind) -> Vec<&ItemPattern> {
         let is_relevant = |pattern: &&ItemPattern| (pattern.kind == Some(ItemKind::Account)) == (kind == ItemKind::Account);
@@ -199,7 +227,7 @@ impl ItemFilter {
 
     /// Returns the patterns that are probably mistakes: an include that selects nothing, and an exclude that matches nothing. An
     /// exclude with a wildcard may be a precaution.
-    pub(crate) fn unmatched(&self, inventory: &CopyInventory) -> Vec<&str> {
+    pub(crate) fn unmatched(&self, inventory: &Inventory) -> Vec<&str> {
         let selects_nothing = |pattern: &&ItemPattern| !inventory.selected().any(|item| pattern.matches(item));
         let matches_nothing = |pattern: &&ItemPattern| {
             !has_wildcard(&pattern.text) && !inventory.items.iter().any(|item| pattern.matches(&item.name))
@@ -213,11 +241,11 @@ impl ItemFilter {
 /// The items in order of kind and name.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(transparent)]
-pub(crate) struct CopyInventory {
+pub(crate) struct Inventory {
     items: Vec<InventoryItem>,
 }
 
-impl CopyInventory {
+impl Inventory {
     /// `listed` has each item with the table that it belongs to, if any.
     pub(crate) fn new<'a>(listed: impl IntoIterator<Item = (ItemName, Option<&'a str>)>, filter: &ItemFilter) -> Self {
         let item = |(name, table)| InventoryItem {
@@ -233,6 +261,10 @@ impl CopyInventory {
         items.sort_by(|one, other| one.name.cmp(&other.name));
         items.dedup();
         Self { items }
+    }
+
+    pub(crate) fn of_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObject>, filter: &ItemFilter) -> Self {
+        Self::new(objects.into_iter().map(|object| (object.into(), None)), filter)
     }
 
     pub(crate) fn items(&self) -> &[InventoryItem] {
@@ -286,6 +318,21 @@ impl CopyInventory {
         }
     }
 
+    /// Returns one sentence for each distinct detail of the items with this outcome.
+    pub(crate) fn details(&self, outcome: ItemOutcome) -> Vec<String> {
+        let items = self.with_outcome(outcome).filter(|item| !item.detail.is_empty());
+        let groups = items.into_group_map_by(|item| &item.detail).into_iter();
+        let sentence = |(detail, items): (&String, Vec<&InventoryItem>)| {
+            let names: Vec<String> = items.iter().map(|item| item.name.to_string()).collect();
+            let names = abbreviated_list(&names);
+            match outcome {
+                ItemOutcome::Verified => format!("Note: {names}: {detail}."),
+                _ => format!("Not verified: {names}: {}.", detail.trim_end_matches('.')),
+            }
+        };
+        groups.sorted_by_key(|(_, items)| &items[0].name).map(sentence).collect()
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         let is_settled = |item: &InventoryItem| matches!(item.outcome, ItemOutcome::Verified | ItemOutcome::Excluded);
         self.items.iter().all(is_settled)
@@ -296,7 +343,7 @@ impl CopyInventory {
 mod tests {
     use super::*;
 
-    fn inventory(includes: &[&str], excludes: &[&str], schema: Option<&str>) -> (CopyInventory, ItemFilter) {
+    fn inventory(includes: &[&str], excludes: &[&str], schema: Option<&str>) -> (Inventory, ItemFilter) {
         let patterns = |texts: &[&str]| texts.iter().map(|text| ItemPattern::new(text, schema)).collect();
         let filter = ItemFilter {
             includes: patterns(includes),
@@ -310,7 +357,7 @@ mod tests {
             (ItemName::new(ItemKind::Event, "shop", UNLISTED), None),
             (ItemName::new(ItemKind::Account, "", "web@%"), None),
         ];
-        (CopyInventory::new(listed, &filter), filter)
+        (Inventory::new(listed, &filter), filter)
     }
 
     fn excluded(includes: &[&str], excludes: &[&str], schema: Option<&str>) -> String {

@@ -158,7 +158,7 @@ fn copy_includes_tables_and_stored_programs() {
     assert_output(
         user.copy(&[]),
         0,
-        &[&certificate, "is equal on both sides: 6 rows compared", "nightly (disabled"],
+        &[&certificate, "is equal on both sides: 6 rows compared", "nightly: disabled"],
     );
     assert_eq!(user.difference(), None);
     assert_eq!(user.on_target("SELECT total FROM {}.best"), "7.00");

@@ -379,6 +379,101 @@ fn sessions_of_the_job_are_not_taken_for_a_local_account_of_the_same_name() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn switch_refuses_existing_objects_that_differ_unless_they_are_excluded() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("differing").site_tables().one_peer().build();
+    prepare_switch(&sites, true);
+    for site in 0..2 {
+        add_application(&sites, site, "clerk");
+        sites.on_site(
+            site,
+            &["SET sql_mode = 'ANSI'", "CREATE DEFINER = clerk PROCEDURE {}.same() DO 1"],
+        );
+    }
+    sites.on_site(0, &["CREATE DEFINER = clerk PROCEDURE {}.price() SELECT 1"]);
+    sites.on_site(1, &["CREATE DEFINER = clerk PROCEDURE {}.price() SELECT 2"]);
+    sites.on_site(1, &["REVOKE DELETE ON {}.* FROM clerk"]);
+    let refusal = sites.refusal(&["switch", "0-1", "--objects"]);
+    assert!(refusal.contains(".price") && refusal.contains("account clerk@%"), "{refusal}");
+    assert!(!refusal.contains(".same"), "{refusal}");
+    sites.assert_refused(
+        &["switch", "0-1", "--objects", "--exclude", "procedure:a.b"],
+        "matches nothing",
+    );
+    sites.on_site(
+        0,
+        &["CREATE DEFINER = clerk TRIGGER {}.audit AFTER INSERT ON {}.t FOR EACH ROW DO 1"],
+    );
+    sites.assert_refused(&["switch", "0-1", "--objects", "--exclude", "trigger:*"], "would drop it");
+    sites.on_site(0, &["DROP TRIGGER {}.audit"]);
+    let price = sites.expand("procedure:{}.price");
+    assert!(refusal.contains(&format!("--exclude '{price}'")), "{refusal}");
+    let excluding = ["switch", "0-1", "--objects", "--exclude", &price];
+    sites.assert_refused(&excluding, "DELETE");
+    for site in 0..2 {
+        sites.on_site(
+            site,
+            &[
+                "CREATE ROLE deleter",
+                "GRANT DELETE ON {}.* TO deleter",
+                "GRANT deleter TO clerk",
+            ],
+        );
+    }
+    sites.on_site(0, &["SET DEFAULT ROLE ALL TO clerk"]);
+    sites.assert_refused(&excluding, "default roles");
+    sites.on_site(1, &["SET DEFAULT ROLE ALL TO clerk"]);
+    for (mode, definer, refusal) in [("''", "clerk", ".same"), ("'ANSI'", "nobody", "account nobody@%")] {
+        let create = format!("CREATE DEFINER = {definer} PROCEDURE {{}}.same() DO 1");
+        sites.on_site(1, &["DROP PROCEDURE {}.same", &format!("SET sql_mode = {mode}"), &create]);
+        sites.assert_refused(&excluding, refusal);
+    }
+    sites.on_site(1, &["DROP PROCEDURE {}.same"]);
+    sites.cli(&excluding);
+    (0..2).for_each(|site| sites.on_site(site, &["DROP USER IF EXISTS clerk, deleter"]));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn switch_is_aborted_if_a_program_changes_after_its_check() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("latecomer").site_tables().one_peer().build();
+    add_application(&sites, 0, "author");
+    sites.on_site(
+        0,
+        &["CREATE DEFINER = author EVENT {}.nightly ON SCHEDULE EVERY 1 DAY DO DO 1"],
+    );
+    prepare_switch(&sites, true);
+    sites.assert_refused(
+        &["switch", "0-1", "--objects", "--exclude", "account:author@%"],
+        "is the definer of",
+    );
+    let signal = guard::folder().join("hook");
+    let hook = format!("touch {0}; while [ -e {0} ]; do sleep 0.05; done", signal.display());
+    for (site, side, change) in [
+        (0, "source", "CREATE DEFINER = author PROCEDURE {}.late() DO 1"),
+        (1, "target", "DROP PROCEDURE {}.late"),
+        (0, "source", "ALTER DEFINER = author EVENT {}.nightly DISABLE"),
+    ] {
+        let mut command = sites
+            .peers
+            .any()
+            .command(&["switch", "0-1", "--objects", "--exec-before", &hook]);
+        let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        until("the hook runs", Duration::from_secs(60), || signal.exists().then_some(()));
+        sites.on_site(site, &[change]);
+        std::fs::remove_file(&signal).unwrap();
+        let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+        assert_eq!(closed(&sites), "01", "{errors}");
+        assert!(errors.contains(&format!("has changed on the {side}")), "{errors}");
+    }
+    sites.cli(&["switch", "0-1", "--objects"]);
+    sites.on_site(1, &["CALL {}.late()"]);
+    (0..2).for_each(|site| sites.on_site(site, &["DROP USER author"]));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn switch_refuses_a_definer_that_is_stronger_on_the_target() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("stronger").site_tables().one_peer().build();

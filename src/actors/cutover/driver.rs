@@ -16,11 +16,12 @@ use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::actors::verify::runs::SINK_TIMEOUT;
 use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerReply};
+use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply};
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
+use crate::core::inventory::{Inventory, ItemFilter, ItemOutcome};
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
@@ -163,20 +164,38 @@ impl Driver<'_> {
         Ok(StepOutcome::Done)
     }
 
-    async fn prepare(&mut self) -> Result<(), Fault> {
-        // Create the schema objects before comparing the data, which may take hours. That way, the cut-over fails early if the
-        // target rejects an object.
-        let (left, carried) = self.servers.copy_objects(self.state.missing.clone()).await;
-        let created = format_objects(
-            self.state
-                .missing
-                .iter()
-                .filter(|object| object.kind != ObjectKind::Trigger && !left.contains(object)),
-        );
+    async fn migrate_objects(&mut self) -> Result<(), Fault> {
+        let objects = self.state.missing.iter().chain(&self.state.existing);
+        let mut inventory = Inventory::of_objects(objects, &ItemFilter::default());
+        let copied = self.servers.copy_objects(&self.state.missing, &mut inventory).await;
+        let verified: Vec<_> = inventory.with_outcome(ItemOutcome::Verified).map(|item| &item.name).collect();
+        let is_created = |object: &&ServerObject| object.kind != ObjectKind::Trigger && verified.contains(&&(*object).into());
+        let created = format_objects(self.state.missing.iter().filter(is_created));
         if !created.is_empty() {
             self.note(format!("Created on the target: {created}.")).await;
         }
-        carried?;
+        copied?;
+        self.state.target_digest = self.servers.target.ask(&self.state.digest_command()).await?.programs_digest;
+        // An existing account can be granted privileges only on objects that exist, so those are created first.
+        self.servers.compare_objects(&self.state.existing, &mut inventory).await?;
+        inventory.close("it was neither created nor compared");
+        self.servers.require_verified(&inventory)?;
+        for remark in inventory.details(ItemOutcome::Verified) {
+            self.note(remark).await;
+        }
+        if !self.state.existing.is_empty() {
+            let existing = format_objects(&self.state.existing);
+            self.note(format!("Verified on the target: {existing}.")).await;
+        }
+        Ok(())
+    }
+
+    async fn prepare(&mut self) -> Result<(), Fault> {
+        // Create the schema objects before comparing the data, which may take hours. That way, the cut-over fails early if the
+        // target rejects an object.
+        if self.state.options.objects {
+            self.migrate_objects().await?;
+        }
         self.note("Comparing the source and the target while they are in use.".to_owned())
             .await;
         let began = Instant::now();
@@ -189,6 +208,7 @@ impl Driver<'_> {
         timeout(SINK_TIMEOUT, self.await_sink(&self.spec.name, is_near))
             .await
             .map_err(|_| self.fault("the job's lag stays above one second", "a job that is up to date"))??;
+        self.servers.require_same_programs(&self.state).await?;
         self.expect_server(Task::Source, &self.state.source).await.map(drop)
     }
 
@@ -287,6 +307,7 @@ impl Driver<'_> {
             }
         }
         self.servers.copy_counters().await?;
+        self.servers.require_same_programs(&self.state).await?;
         // Check that the source is still the primary. A failover tool may have promoted a replica when the source became
         // read-only.
         let primary = RemoteServer::new(self.peer, self.spec, Task::Source).inspect().await;
@@ -450,11 +471,20 @@ impl Driver<'_> {
             .filter(|object| object.kind == ObjectKind::Trigger)
             .cloned()
             .collect();
+        let mut created = Vec::new();
         for trigger in &triggers {
-            self.servers.copy_object(trigger, false).await?;
+            match self.servers.copy_object(trigger, false).await? {
+                Ok(_) => created.push(trigger),
+                // The switch is committed, so the target must be opened in any case.
+                Err(_) => {
+                    let found = format!("the switch is complete, but the target already had a different {trigger}");
+                    let fix = "replace it with the source's definition; a failback job saves that in peer_meta.dropped_trigger";
+                    self.failure = Some(switch_refused(job, found, "", fix));
+                }
+            }
         }
-        if !triggers.is_empty() {
-            self.note(format!("Created on the target: {}.", format_objects(&triggers)))
+        if !created.is_empty() {
+            self.note(format!("Created on the target: {}.", format_objects(created)))
                 .await;
         }
         Ok(())

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::remote_server::RemoteServer;
+use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
 use crate::core::cutover::state::{Cutover, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::inventory::{Inventory, ItemName, ItemOutcome, ItemResult, definition_result};
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::redactable;
 use crate::core::verify::report::{VerifyReport, VerifyRequest};
@@ -33,30 +34,73 @@ impl<'a> ServerPair<'a> {
         }
     }
 
-    /// Creates the objects on the target. For a trigger, it only tests that the target would accept it. Objects can depend on
-    /// each other, so failed objects are retried until a round creates nothing new. Returns the objects that could not be
-    /// created, and the first error.
-    pub(super) async fn copy_objects(&mut self, mut left: Vec<ServerObject>) -> (Vec<ServerObject>, Result<(), Fault>) {
+    /// Compares the objects that the target already has, and records them in the inventory.
+    pub(super) async fn compare_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Fault> {
+        for object in objects {
+            let result = match self.compare_object(object).await {
+                Err(fault) if is_transient(&fault) => return Err(fault),
+                Err(fault) => Err(format!("it cannot be compared ({})", fault.code)),
+                Ok(result) => result,
+            };
+            inventory.record(&object.into(), result);
+        }
+        Ok(())
+    }
+
+    async fn compare_object(&mut self, object: &ServerObject) -> Result<ItemResult, Fault> {
+        let unreadable = || Err("its definition cannot be read".to_owned());
+        if object.kind == ObjectKind::User {
+            let show = ServerCommand::ShowAccount(object.clone(), self.schemas.clone());
+            let (source, target) = tokio::try_join!(self.source.ask(&show), self.target.ask(&show))?;
+            let accounts = source.account.zip(target.account);
+            return Ok(accounts.map_or_else(unreadable, |(source, target)| source.verify(&target)));
+        }
+        // After an earlier switch in the other direction, it is the source that remembers the copy.
+        let is_same = is_copy(object, &mut self.source, &mut self.target).await?
+            || is_copy(object, &mut self.target, &mut self.source).await?;
+        Ok(definition_result(is_same))
+    }
+
+    /// # Errors
+    /// An item has failed.
+    pub(super) fn require_verified(&self, inventory: &Inventory) -> Result<(), Fault> {
+        let failed = inventory.with_outcome(ItemOutcome::Failed).next();
+        let Some(first) = failed else { return Ok(()) };
+        Err(switch_refused(
+            &self.spec.name,
+            inventory.details(ItemOutcome::Failed).join(" "),
+            "objects and accounts that are the same on both sides",
+            format!(
+                "correct them on the target, or accept a difference, as with --exclude '{}'",
+                first.name.pattern()
+            ),
+        ))
+    }
+
+    /// Creates the objects on the target, and records them in the inventory. For a trigger, it only tests that the target would
+    /// accept it. Objects can depend on each other, so failed objects are retried until a round creates nothing new.
+    ///
+    /// # Errors
+    /// The first error of that last round.
+    pub(super) async fn copy_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Fault> {
+        let mut left: Vec<&ServerObject> = objects.iter().collect();
         while !left.is_empty() {
             let mut failed = Vec::new();
             for object in &left {
-                let is_trial = object.kind == ObjectKind::Trigger;
-                failed.extend(
-                    self.copy_object(object, is_trial)
-                        .await
-                        .err()
-                        .map(|fault| (object.clone(), fault)),
-                );
+                match self.copy_object(object, object.kind == ObjectKind::Trigger).await {
+                    Ok(result) => inventory.record(&(*object).into(), result),
+                    Err(fault) => failed.push((*object, fault)),
+                }
             }
             if failed.len() == left.len() {
-                return (left, Err(failed.swap_remove(0).1));
+                return Err(failed.swap_remove(0).1);
             }
             left = failed.into_iter().map(|(object, _)| object).collect();
         }
-        (left, Ok(()))
+        Ok(())
     }
 
-    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<(), Fault> {
+    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<ItemResult, Fault> {
         let carried = async {
             let order = match object.kind {
                 ObjectKind::User => {
@@ -84,7 +128,12 @@ impl<'a> ServerPair<'a> {
                     })
                 }
             };
-            self.target.ask(&order.unwrap_or(ServerCommand::Inspect)).await.map(drop)
+            let Some(order) = order else {
+                return Ok(Err("its definition cannot be read".to_owned()));
+            };
+            let reply = self.target.ask(&order).await?;
+            let is_same = reply.has_same_definition || !matches!(order, ServerCommand::Create(_));
+            Ok(definition_result(is_same))
         };
         carried.await.map_err(|fault| {
             let fix = match fault.code {
@@ -94,13 +143,18 @@ impl<'a> ServerPair<'a> {
                 ErrorCode::MissingPrivilege => format!("run `peer grants {} --switch --objects --apply`", self.spec.name).into(),
                 ErrorCode::SecretUseForbidden => fault.fix.clone(),
                 _ if fault.found.to_string().contains("answered error 1419") => {
-                    "run SET GLOBAL log_bin_trust_function_creators = ON on the target and leave it on during the switch. \
-                     Alternatively, create the object on the target manually"
-                        .into()
+                    "run SET GLOBAL log_bin_trust_function_creators = ON on the target and leave it on during the switch".into()
                 }
-                _ => "either correct the object on the source or create the object on the target manually. If the object is an \
-                account, also create its grants"
-                    .into(),
+                // The job would fail if the target had a trigger.
+                _ if object.kind == ObjectKind::Trigger => {
+                    "correct the trigger on the source, or drop it there and create it on the target after the switch".into()
+                }
+                _ => format!(
+                    "correct the object on the source. Alternatively, create it on the target manually, an account with its grants, \
+                     and add --exclude '{}'",
+                    ItemName::from(object).pattern()
+                )
+                .into(),
             };
             switch_refused(
                 &self.spec.name,
@@ -109,6 +163,29 @@ impl<'a> ServerPair<'a> {
                 fix,
             )
         })
+    }
+
+    /// # Errors
+    /// The stored programs of a server are no longer those that were copied and compared.
+    pub(super) async fn require_same_programs(&mut self, cutover: &Cutover) -> Result<(), Fault> {
+        if !cutover.options.objects {
+            return Ok(());
+        }
+        let command = cutover.digest_command();
+        let (source, target) = tokio::try_join!(self.source.ask(&command), self.target.ask(&command))?;
+        let side = if source.programs_digest != cutover.source_digest {
+            "source"
+        } else if target.programs_digest != cutover.target_digest {
+            "target"
+        } else {
+            return Ok(());
+        };
+        Err(switch_refused(
+            &self.spec.name,
+            format!("a view, routine, trigger or event has changed on the {side} since the switch began"),
+            "no deployment during a switch, and no event that is enabled, disabled or runs for the last time",
+            "make the same change on the other server if necessary, and run the switch again; if an application keeps changing some objects, leave them out with --exclude",
+        ))
     }
 
     /// Raises the target's `AUTO_INCREMENT` counters to the source's values, so that the target does not reuse the ids of deleted
@@ -141,6 +218,14 @@ impl<'a> ServerPair<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the program on the server `copy` has the definition of the one on `original`, or was created from it.
+async fn is_copy(object: &ServerObject, original: &mut RemoteServer<'_>, copy: &mut RemoteServer<'_>) -> Result<bool, Fault> {
+    let Some(definition) = original.ask(&ServerCommand::Show(object.clone())).await?.definition else {
+        return Ok(false);
+    };
+    Ok(copy.ask(&ServerCommand::Compare(definition)).await?.has_same_definition)
 }
 
 /// Runs `peer verify`, continuing even if the sink moves to another peer. Returns the report if no differences were found.

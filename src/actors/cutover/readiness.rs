@@ -8,11 +8,12 @@ use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::requests::table_plan::job_tables;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::cutover::failback::{failback, failback_name, is_reversible};
-use crate::core::cutover::server_command::{Inventory, ObjectKind, ServerCommand, ServerObject, ServerReply};
+use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey};
 use crate::core::cutover::state::{Cutover, CutoverOptions, switch_refused};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
+use crate::core::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::{abbreviated_list, one_line};
@@ -160,6 +161,16 @@ impl Readiness<'_> {
             targets.insert(chosen.to.schema);
         }
         self.cutover.schemas = schemas.into_iter().collect();
+        // The digest precedes the survey, so that it reveals every change that the survey misses.
+        if self.cutover.options.objects {
+            match RemoteServer::new(peer, spec, Task::Source)
+                .ask(&self.cutover.digest_command())
+                .await
+            {
+                Ok(reply) => self.cutover.source_digest = reply.programs_digest,
+                Err(fault) => return self.faults.push(fault),
+            }
+        }
         match tokio::join!(
             survey(Task::Source, self.cutover.schemas.clone()),
             survey(Task::Sink, targets.into_iter().collect::<Vec<_>>())
@@ -182,7 +193,7 @@ impl Readiness<'_> {
         }
     }
 
-    fn check_flavors(&mut self, source: &Inventory, target: &Inventory) {
+    fn check_flavors(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
         let options = self.cutover.options.clone();
         let limited = source.limited_flavor.as_ref().or(target.limited_flavor.as_ref());
         if let Some(flavor) = limited.filter(|_| !options.wait_for_quiet || options.objects) {
@@ -357,7 +368,7 @@ impl Readiness<'_> {
     }
 
     /// Checks that the target has all tables of the job's schemas, because the applications need them after the switch.
-    fn check_tables(&mut self, source: &Inventory, target: &Inventory, tables: &[JobTableInfo]) {
+    fn check_tables(&mut self, source: &ServerSurvey, target: &ServerSurvey, tables: &[JobTableInfo]) {
         let own: BTreeSet<_> = tables.iter().map(|own| &own.source).collect();
         let others = source.tables.iter().filter(|table| !own.contains(table));
         let (stale, missing): (Vec<_>, Vec<_>) = others
@@ -421,7 +432,7 @@ impl Readiness<'_> {
     }
 
     /// Rejects the switch if a copied object would run with more privileges than it has on the source.
-    async fn check_definers(&mut self, source: &Inventory) {
+    async fn check_definers(&mut self, source: &ServerSurvey) {
         for (definer, objects) in &source.definers {
             let objects = format_objects(objects.iter().filter(|object| self.cutover.missing.contains(object)));
             if objects.is_empty() {
@@ -497,32 +508,108 @@ impl Readiness<'_> {
         names
     }
 
+    /// Applies `--exclude` to the objects that the applications need.
+    fn take_inventory<'o>(&mut self, needed: impl Iterator<Item = &'o ServerObject>) -> Inventory {
+        let filter = ItemFilter::excluding(&self.cutover.options.exclude);
+        let inventory = Inventory::of_objects(needed, &filter);
+        for pattern in filter.unmatched(&inventory) {
+            let found = format!(
+                "the pattern `{}` matches nothing that the switch would copy",
+                one_line(pattern)
+            );
+            self.refuse(&found, "KIND:SCHEMA.NAME or account:USER@HOST", "correct --exclude");
+        }
+        let excluded: Vec<_> = inventory
+            .with_outcome(ItemOutcome::Excluded)
+            .map(|item| item.name.to_string())
+            .collect();
+        if !excluded.is_empty() {
+            self.cutover.steps.push(format!("Excluded: {}.", abbreviated_list(&excluded)));
+        }
+        inventory
+    }
+
+    /// Rejects the switch if a trigger would be lost, or an event would run only after the switch.
+    fn check_activity(&mut self, inventory: &Inventory, source: &ServerSurvey, target: &ServerSurvey) {
+        let mut excluded = inventory.with_outcome(ItemOutcome::Excluded).map(|item| &item.name);
+        let is_dropped = |name: &&ItemName| name.kind == ItemKind::Trigger && !self.cutover.options.no_failback;
+        if let Some(trigger) = excluded.find(is_dropped) {
+            self.refuse(
+                &format!("{trigger} is excluded, but the failback job would drop it on the source"),
+                "no trigger on a table that the failback job writes",
+                "drop the trigger on the source yourself, or switch with --no-failback",
+            );
+        }
+        let is_only_on_target = |object: &&ServerObject| {
+            object.kind == ObjectKind::Event && inventory.is_pending(&(*object).into()) && !source.active.contains(object)
+        };
+        let enabled = format_objects(target.active.iter().filter(is_only_on_target));
+        if !enabled.is_empty() {
+            self.refuse(
+                &format!("enabled on the target, but disabled on the source: {enabled}"),
+                "the same events before and after the switch",
+                "run ALTER EVENT … DISABLE on the target",
+            );
+        }
+    }
+
+    /// Rejects the switch if an object that works on the source would have no definer on the target.
+    fn check_definers_exist(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
+        let has = |accounts: &[ServerObject], definer: &str| {
+            let wanted = ItemName::new(ItemKind::Account, "", definer);
+            accounts.iter().any(|account| ItemName::from(account) == wanted)
+        };
+        let usable = source.definers.iter().filter(|(definer, _)| has(&source.objects, definer));
+        let usable: BTreeSet<&ServerObject> = usable.flat_map(|(_, objects)| objects).collect();
+        let Cutover { missing, existing, .. } = self.cutover.clone();
+        for (survey, migrated) in [(source, &missing), (target, &existing)] {
+            for (definer, objects) in &survey.definers {
+                let objects = format_objects(
+                    objects
+                        .iter()
+                        .filter(|object| migrated.contains(object) && usable.contains(object)),
+                );
+                if !objects.is_empty() && !has(&target.objects, definer) && !has(&missing, definer) {
+                    self.refuse(
+                        &format!(
+                            "the target would lack the account {}, which is the definer of {objects}",
+                            one_line(definer)
+                        ),
+                        "definers that exist on the target",
+                        "create the account on the target, or leave its objects out with --exclude",
+                    );
+                }
+            }
+        }
+    }
+
     fn check_objects(&mut self, source: &ServerReply, target: &ServerReply, tables: &[JobTableInfo]) {
         let source = &source.survey;
         let target = &target.survey;
-        // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
-        // schema.
-        let is_whole = |schema: &str| any_table(self.spec, schema).is_some();
-        let running = source
-            .active
-            .iter()
-            .filter(|object| object.kind == ObjectKind::Event)
-            .cloned();
-        let (events, staying): (Vec<ServerObject>, Vec<ServerObject>) = running.partition(|event| is_whole(&event.scope));
-        self.cutover.steps.extend(staying.iter().map(|event| {
-            format!("Note: {event} keeps running on the source, because the job replicates only part of its schema.")
-        }));
         let is_needed = |object: &&ServerObject| match &object.table {
             Some(table) => tables.iter().any(|own| own.source == *table),
             None => object.kind != ObjectKind::User || source.active.contains(object),
         };
-        let mut missing: Vec<ServerObject> = source
-            .objects
-            .iter()
-            .filter(is_needed)
-            .filter(|object| !target.objects.contains(object))
-            .cloned()
-            .collect();
+        let needed = source.objects.iter().filter(is_needed);
+        let inventory = self.take_inventory(needed.clone());
+        let selected = needed.filter(|object| inventory.is_pending(&(*object).into())).cloned();
+        let (existing, mut missing): (Vec<_>, Vec<_>) = selected.partition(|object| target.objects.contains(object));
+        // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
+        // schema.
+        let mut events = Vec::new();
+        for event in source.active.iter().filter(|object| object.kind == ObjectKind::Event) {
+            let reason = if any_table(self.spec, &event.scope).is_none() {
+                "the job replicates only part of its schema"
+            } else if !missing.contains(event) && !target.objects.contains(event) {
+                "it is excluded"
+            } else {
+                events.push(event.clone());
+                continue;
+            };
+            self.cutover
+                .steps
+                .push(format!("Note: {event} keeps running on the source, because {reason}."));
+        }
         missing.sort_by_key(|object| object.kind);
         let is_limited = source.limited_flavor.is_some() || target.limited_flavor.is_some();
         let carried = if self.cutover.options.objects || is_limited {
@@ -538,7 +625,7 @@ impl Readiness<'_> {
         );
         let is_left = |object: &&ServerObject| {
             let is_built_in = object.name.starts_with("mysql.");
-            object.kind == ObjectKind::User && !is_built_in && !target.objects.contains(object) && !missing.contains(object)
+            object.kind == ObjectKind::User && !is_built_in && !target.objects.contains(object) && !is_needed(object)
         };
         let left = format_objects(source.objects.iter().filter(is_left));
         if target.sees_all && !left.is_empty() {
@@ -554,9 +641,18 @@ impl Readiness<'_> {
                 .chain(&events),
         );
         if self.cutover.options.objects {
+            self.check_activity(&inventory, source, target);
             self.check_plugins(&missing, source, target);
             self.check_object_privileges(&missing, &events, source, target);
-            (self.cutover.missing, self.cutover.events) = (missing, events);
+            self.cutover.missing = missing;
+            self.cutover.existing = existing;
+            self.cutover.events = events;
+            self.check_definers_exist(source, target);
+            let is_extra = |object: &&ServerObject| object.kind != ObjectKind::User && !source.objects.contains(object);
+            let extra = format_objects(target.objects.iter().filter(is_extra));
+            if !extra.is_empty() {
+                self.cutover.steps.push(format!("Note: only the target has {extra}."));
+            }
         } else if !self.cutover.options.no_failback && !writing.is_empty() {
             self.refuse(
                 &format!("the source has {writing}"),
@@ -572,8 +668,8 @@ impl Readiness<'_> {
         &mut self,
         missing: &[ServerObject],
         events: &[ServerObject],
-        source: &Inventory,
-        target: &Inventory,
+        source: &ServerSurvey,
+        target: &ServerSurvey,
     ) {
         let (accounts, programs): (Vec<_>, Vec<_>) = missing.iter().partition(|object| object.kind == ObjectKind::User);
         let mut changed_on_source = events
@@ -606,7 +702,7 @@ impl Readiness<'_> {
 
     /// Checks that the target has the authentication plugins of the accounts to copy. If the target runs a newer MySQL version,
     /// the plugin that it lacks is usually `mysql_native_password`.
-    fn check_plugins(&mut self, missing: &[ServerObject], source: &Inventory, target: &Inventory) {
+    fn check_plugins(&mut self, missing: &[ServerObject], source: &ServerSurvey, target: &ServerSurvey) {
         for (plugin, accounts) in source
             .plugins
             .iter()

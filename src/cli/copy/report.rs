@@ -1,11 +1,9 @@
 //! The result of `peer copy`, as text and as JSON.
 
-use itertools::Itertools;
 use serde_json::{Value, json};
 
 use crate::commands::text::{WIDTH_DEFAULT, plural, table};
-use crate::core::inventory::{CopyInventory, InventoryItem, ItemKind, ItemOutcome};
-use crate::core::printable::abbreviated_list;
+use crate::core::inventory::{Inventory, InventoryItem, ItemKind, ItemOutcome};
 use crate::core::verify::report::VerifyReport;
 
 /// What a run has found, in addition to the outcomes in its inventory.
@@ -20,11 +18,11 @@ pub(super) struct CopyResult {
 
 impl CopyResult {
     /// Whether every item is verified or excluded, and the source has not changed since the run began.
-    pub(super) fn is_equal(&self, inventory: &CopyInventory) -> bool {
+    pub(super) fn is_equal(&self, inventory: &Inventory) -> bool {
         inventory.is_complete() && !self.is_source_written
     }
 
-    pub(super) fn json(&self, inventory: &CopyInventory) -> Value {
+    pub(super) fn json(&self, inventory: &Inventory) -> Value {
         let objects = |outcome| {
             let is_object =
                 |item: &&InventoryItem| !matches!(item.name.kind, ItemKind::Schema | ItemKind::Table | ItemKind::Counter);
@@ -49,7 +47,7 @@ impl CopyResult {
     }
 
     /// Returns the number of items by kind and outcome, and a verdict on `subject` if the copy is complete.
-    pub(super) fn text(&self, inventory: &CopyInventory, subject: &str) -> String {
+    pub(super) fn text(&self, inventory: &Inventory, subject: &str) -> String {
         let outcomes = [ItemOutcome::Verified, ItemOutcome::Excluded, ItemOutcome::Failed];
         let mut text = counts(inventory, &["KIND", "VERIFIED", "EXCLUDED", "FAILED"], &outcomes);
         if !self.only_on_target.is_empty() {
@@ -68,12 +66,12 @@ impl CopyResult {
 }
 
 /// Returns the number of items that a run would copy, by kind.
-pub(super) fn plan_text(inventory: &CopyInventory) -> String {
+pub(super) fn plan_text(inventory: &Inventory) -> String {
     let outcomes = [ItemOutcome::Pending, ItemOutcome::Excluded, ItemOutcome::Failed];
     counts(inventory, &["KIND", "TO COPY", "EXCLUDED", "WILL FAIL"], &outcomes)
 }
 
-fn counts(inventory: &CopyInventory, header: &[&str], outcomes: &[ItemOutcome]) -> String {
+fn counts(inventory: &Inventory, header: &[&str], outcomes: &[ItemOutcome]) -> String {
     let rows = inventory
         .items()
         .chunk_by(|one, other| one.name.kind == other.name.kind)
@@ -91,19 +89,4 @@ fn described(item: &InventoryItem) -> String {
         ItemOutcome::Verified => format!("{} ({})", item.name, item.detail),
         _ => format!("{}: {}", item.name, item.detail),
     }
-}
-
-/// Returns one sentence for each distinct detail of the items with this outcome.
-pub(super) fn details(inventory: &CopyInventory, outcome: ItemOutcome) -> Vec<String> {
-    let items = inventory.with_outcome(outcome).filter(|item| !item.detail.is_empty());
-    let groups = items.into_group_map_by(|item| &item.detail).into_iter();
-    let sentence = |(detail, items): (&String, Vec<&InventoryItem>)| {
-        let names: Vec<String> = items.iter().map(|item| item.name.to_string()).collect();
-        let names = abbreviated_list(&names);
-        match outcome {
-            ItemOutcome::Verified => format!("Created {names} ({detail})."),
-            _ => format!("Not verified: {names}: {}.", detail.trim_end_matches('.')),
-        }
-    };
-    groups.sorted_by_key(|(_, items)| &items[0].name).map(sentence).collect()
 }

@@ -158,7 +158,7 @@ impl<'a> CopyRun<'a> {
 
     /// Prints what the user should know before the target is changed.
     fn announce(&self) {
-        for sentence in report::details(&self.scope.inventory, ItemOutcome::Failed) {
+        for sentence in self.scope.inventory.details(ItemOutcome::Failed) {
             self.print_message(&sentence);
         }
         if let Some(missing) = self.scope.missing_privileges.as_ref().filter(|_| !self.flags.dry_run) {
@@ -302,7 +302,7 @@ impl<'a> CopyRun<'a> {
         let inventory = &self.scope.inventory;
         for sentence in [ItemOutcome::Verified, ItemOutcome::Failed]
             .into_iter()
-            .flat_map(|outcome| report::details(inventory, outcome))
+            .flat_map(|outcome| inventory.details(outcome))
         {
             self.print_message(&sentence);
         }

@@ -8,7 +8,7 @@ use crate::cli::init::TableChoice;
 use crate::commands::error::CommandError;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::inventory::{CopyInventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
+use crate::core::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
 use crate::core::scope::selection::needs_exact_name;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
@@ -25,7 +25,7 @@ use crate::mysql::source::binlog::positions::executed_in_every_form;
 const RECENT_WRITE_S: u64 = 1;
 
 pub(super) struct CopyScope {
-    pub inventory: CopyInventory,
+    pub inventory: Inventory,
     /// The source's schemas that have an item to copy.
     pub schemas: Vec<String>,
     /// The target's schema, if it has another name than the source's.
@@ -79,7 +79,7 @@ impl CopyScope {
         }
         let accounts = all_accounts.iter().flat_map(SourceAccounts::scripts);
         items.extend(accounts.map(|account| (account.item(), None)));
-        let inventory = CopyInventory::new(items, &filter);
+        let inventory = Inventory::new(items, &filter);
         let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(failed)?;
         let mut scope = Self {
             inventory,

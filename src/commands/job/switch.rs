@@ -58,13 +58,17 @@ pub struct Switch {
     /// Do not make the source read-only; instead, wait until the job's tables have had no writes for 2 s
     #[arg(long)]
     wait_for_quiet: bool,
-    /// Copy the views, routines, triggers, events and accounts that the target lacks
+    /// Copy the views, routines, triggers, events and accounts that the target lacks, and compare those that it has
     #[arg(long)]
     objects: bool,
     /// Copy objects even if their definer has more privileges on the target
     #[arg(long, requires = "objects")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     allow_stronger_definers: bool,
+    /// Neither copy nor compare the objects that match KIND:SCHEMA.NAME or account:USER@HOST; may be repeated
+    #[arg(long, requires = "objects", value_name = "PATTERN")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    exclude: Vec<String>,
     /// Compare only the definitions, not the rows
     #[arg(long)]
     no_verify: bool,
@@ -133,7 +137,8 @@ impl PeerCommand for Switch {
         let flags = flags
             .into_iter()
             .filter(|(_, is_set)| *is_set)
-            .map(|(flag, _)| flag.to_owned());
+            .map(|(flag, _)| flag.to_owned())
+            .chain(self.exclude.iter().map(|pattern| format!("--exclude {pattern}")));
         Some(flags.chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms"))).join(" "))
     }
 
@@ -241,6 +246,7 @@ impl Switch {
             wait_for_quiet: self.wait_for_quiet,
             objects: self.objects,
             allow_stronger_definers: self.allow_stronger_definers,
+            exclude: self.exclude.clone(),
             no_verify: self.no_verify,
             no_failback: self.no_failback,
             has_hook: self.has_hook,
@@ -254,6 +260,10 @@ impl Switch {
                      now.",
                     self.job
                 ));
+                if !cutover.existing.is_empty() {
+                    let note = "Not compared: the objects and accounts that the target has. The switch compares them too.";
+                    cutover.steps.push(note.to_owned());
+                }
             }
             cutover
                 .steps
@@ -306,7 +316,7 @@ fn planned_steps(
         (true, "compare both sides while they are in use".to_owned()),
         (
             options.objects,
-            "create the objects that the target lacks, and test its triggers".to_owned(),
+            "compare the objects that the target has, create the others, and test its triggers".to_owned(),
         ),
         (!options.wait_for_quiet, format!("make {}:{} read-only", source.0, source.1)),
         (

@@ -22,7 +22,7 @@ use crate::core::table::schema::TableName;
 pub enum ServerCommand {
     /// Returns the server's state without changing anything.
     Inspect,
-    /// Returns a [`Inventory`] of these schemas.
+    /// Returns a [`ServerSurvey`] of these schemas.
     Survey(Vec<String>),
     /// Returns the definition of a stored program.
     Show(ServerObject),
@@ -38,8 +38,12 @@ pub enum ServerCommand {
     ShowAccount(ServerObject, Vec<String>),
     /// Returns all privileges of a definer, given as `user@host`.
     ShowPrivileges(String),
-    /// Creates a stored program unless it exists. An event is created disabled.
+    /// Creates a stored program unless it exists, and reports whether it has this definition. An event is created disabled.
     Create(ObjectDefinition),
+    /// Reports whether an existing stored program has this definition.
+    Compare(ObjectDefinition),
+    /// Returns a digest of the stored programs in `schemas`, except those that match a pattern in `exclude`.
+    DigestPrograms { schemas: Vec<String>, exclude: Vec<String> },
     /// Tests a trigger by creating it on an empty copy of its table, and then drops both.
     TryTrigger(ObjectDefinition),
     /// Creates the cut-over's decision row in advance, so that any problem with writing it is found before writes are blocked.
@@ -70,6 +74,8 @@ impl ServerCommand {
             | Self::ReadProgress(_)
             | Self::Survey(_)
             | Self::Show(_)
+            | Self::Compare(_)
+            | Self::DigestPrograms { .. }
             | Self::ShowAccount(..)
             | Self::ShowPrivileges(_)
             | Self::ReadCounters(_)
@@ -87,12 +93,15 @@ impl ServerCommand {
     pub fn schemas(&self) -> Vec<&str> {
         match self {
             Self::Inspect | Self::ReadProgress(_) | Self::Retire(..) | Self::ShowPrivileges(_) => Vec::new(),
-            Self::Survey(schemas) | Self::ReadCounters(schemas) | Self::FindWriters(schemas) | Self::ShowAccount(_, schemas) => {
-                schemas.iter().map(String::as_str).collect()
-            }
+            Self::Survey(schemas)
+            | Self::DigestPrograms { schemas, .. }
+            | Self::ReadCounters(schemas)
+            | Self::FindWriters(schemas)
+            | Self::ShowAccount(_, schemas) => schemas.iter().map(String::as_str).collect(),
             Self::RaiseCounters(counters) => counters.iter().map(|(table, _)| table.schema.as_str()).collect(),
             Self::Show(object)
             | Self::Create(ObjectDefinition { object, .. })
+            | Self::Compare(ObjectDefinition { object, .. })
             | Self::TryTrigger(ObjectDefinition { object, .. }) => vec![&object.scope],
             Self::CreateAccount(account) => account.grants.iter().map(|grant| grant.schema.as_str()).collect(),
             Self::Prepare(terms)
@@ -145,8 +154,8 @@ pub struct ServerReply {
     pub log_end: TransactionSet,
     /// Whether the cut-over is committed; `None` if it is undecided, or the command does not involve the decision.
     pub is_committed: Option<bool>,
-    /// The result of a `Inventory` command; otherwise empty.
-    pub survey: Inventory,
+    /// The result of a `Survey` command; otherwise empty.
+    pub survey: ServerSurvey,
     /// The result of a `Show` command; otherwise `None`.
     pub definition: Option<ObjectDefinition>,
     /// The result of a `ShowAccount` command; otherwise `None`.
@@ -156,11 +165,17 @@ pub struct ServerReply {
     pub privileges: AccountPrivileges,
     pub counters: Vec<(TableName, u64)>,
     pub has_writers: bool,
+    /// The result of a `Create` or `Compare` command.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_same_definition: bool,
+    /// The result of a `DigestPrograms` command; otherwise empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub programs_digest: String,
 }
 
-/// An inventory of a server's objects and accounts, and of the privileges of the job's account.
+/// A server's objects and accounts, and the privileges of the job's account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inventory {
+pub struct ServerSurvey {
     /// All schemas of applications that the job's account can see.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<String>,
@@ -284,6 +299,9 @@ pub struct AccountDefinition {
     pub is_expired: bool,
     pub connections_max: u32,
     pub grants: Vec<SchemaGrant>,
+    /// The roles that are granted to the account, each with whether it is active at login.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<String, bool>,
 }
 
 /// Omits the password hash.
@@ -302,24 +320,70 @@ pub struct SchemaGrant {
     pub privilege: String,
 }
 
+impl SchemaGrant {
+    fn includes(&self, other: &Self) -> bool {
+        let has_object = self.object == other.object && (self.column.is_none() || self.column == other.column);
+        (&self.schema, &self.privilege) == (&other.schema, &other.privilege) && (self.object.is_none() || has_object)
+    }
+}
+
 impl AccountDefinition {
     /// Describes the account's privileges, for use in a message.
     pub fn describe_privileges(&self) -> String {
-        let mut by_object = BTreeMap::<String, BTreeSet<&str>>::new();
-        for grant in &self.grants {
-            let object = grant.object.as_ref().map_or("*", |(_, name)| name);
-            by_object
-                .entry(format!("{}.{object}", grant.schema))
-                .or_default()
-                .insert(&grant.privilege);
-        }
-        let rights = by_object
-            .into_iter()
-            .map(|(object, privileges)| format!("{} on {}", privileges.into_iter().join(", "), one_line(&object)));
-        Some(rights.collect::<Vec<_>>().join("; "))
-            .filter(|rights| !rights.is_empty())
-            .unwrap_or_else(|| "no rights".to_owned())
+        describe_grants(&self.grants).unwrap_or_else(|| "no rights".to_owned())
     }
+
+    /// Checks that the target's account of this name can do everything that this one can. Returns a remark, which may be empty, or
+    /// what the target's account lacks.
+    pub(crate) fn verify(&self, target: &Self) -> Result<String, String> {
+        let lacking = self
+            .grants
+            .iter()
+            .filter(|grant| !target.grants.iter().any(|own| own.includes(grant)));
+        if let Some(lacking) = describe_grants(lacking) {
+            return Err(format!("on the target, it lacks {lacking}"));
+        }
+        let inactive = target
+            .roles
+            .iter()
+            .filter(|(_, is_active)| !**is_active)
+            .map(|(role, _)| role);
+        if let Some(role) = inactive.clone().find(|role| self.roles.get(*role) == Some(&true)) {
+            return Err(format!("on the target, {} is not one of its default roles", one_line(role)));
+        }
+        if target.is_locked && !self.is_locked || target.is_expired && !self.is_expired {
+            return Err("on the target, it is locked or its password has expired".to_owned());
+        }
+        let mut remarks: Vec<String> = inactive
+            .filter(|role| !self.roles.contains_key(*role))
+            .map(|role| {
+                format!(
+                    "on the target, it gets the privileges of {} only with SET ROLE",
+                    one_line(role)
+                )
+            })
+            .collect();
+        if (&self.plugin, &self.authentication) != (&target.plugin, &target.authentication) {
+            remarks.push("the password hashes differ, possibly only in their salt, so test the login on the target".to_owned());
+        }
+        Ok(remarks.join("; "))
+    }
+}
+
+/// `None` if there is no grant.
+fn describe_grants<'a>(grants: impl IntoIterator<Item = &'a SchemaGrant>) -> Option<String> {
+    let mut by_object = BTreeMap::<String, BTreeSet<&str>>::new();
+    for grant in grants {
+        let object = grant.object.as_ref().map_or("*", |(_, name)| name);
+        by_object
+            .entry(format!("{}.{object}", grant.schema))
+            .or_default()
+            .insert(&grant.privilege);
+    }
+    let mut rights = by_object
+        .into_iter()
+        .map(|(object, privileges)| format!("{} on {}", privileges.into_iter().join(", "), one_line(&object)));
+    Some(rights.join("; ")).filter(|rights| !rights.is_empty())
 }
 
 #[cfg(test)]

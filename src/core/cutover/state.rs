@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::cutover::server_command::{CutoverParams, ServerObject};
+use crate::core::cutover::server_command::{CutoverParams, ServerCommand, ServerObject};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName, NodeId};
@@ -28,6 +28,9 @@ pub struct CutoverOptions {
     /// Objects are migrated even if their definer has more privileges on the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_stronger_definers: bool,
+    /// Patterns for the objects and accounts that are neither created nor compared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
     pub no_verify: bool,
     /// No job is started in the other direction.
     pub no_failback: bool,
@@ -115,6 +118,15 @@ pub(crate) struct Cutover {
     pub has_lost_source: bool,
     /// The objects that must be created on the target.
     pub missing: Vec<ServerObject>,
+    /// The objects that the target already has, and that must be compared with the source's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub existing: Vec<ServerObject>,
+    /// The digest of the source's stored programs when the cut-over was checked; empty unless objects are migrated.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub source_digest: String,
+    /// Like `source_digest`, for the target once the missing objects are created.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub target_digest: String,
     /// The definers that the objects in `missing` may have, as `user@host`. Their privileges have been compared.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub definers: Vec<String>,
@@ -131,6 +143,14 @@ pub(crate) struct Cutover {
 }
 
 impl Cutover {
+    /// Returns the command whose results are `source_digest` and `target_digest`.
+    pub(crate) fn digest_command(&self) -> ServerCommand {
+        ServerCommand::DigestPrograms {
+            schemas: self.schemas.clone(),
+            exclude: self.options.exclude.clone(),
+        }
+    }
+
     /// Returns the latest cut-over that each peer started, across all incarnations.
     pub(crate) fn all(record: &JobRecord) -> impl Iterator<Item = Self> {
         let keys = record.extra.keys().filter_map(|field| field.strip_prefix(Self::FIELD));

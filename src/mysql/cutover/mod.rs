@@ -2,9 +2,10 @@
 
 pub(crate) mod closed_source;
 mod decision;
-mod inventory;
+mod survey;
 
 use crate::core::cutover::server_command::{ServerCommand, ServerReply};
+use crate::core::inventory::ItemFilter;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::stream::transaction_set::PositionForm;
@@ -16,7 +17,7 @@ use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::{counters, create};
 use crate::mysql::source::binlog::positions::{self, parse_set};
-use crate::mysql::{credentials, grants};
+use crate::mysql::{credentials, grants, quote};
 
 /// Session settings. `lock_wait_timeout` is short, because applications queue behind a statement that waits for a lock.
 /// `wait_timeout` is short, so that the server ends the session of a frozen peer and releases its locks.
@@ -67,9 +68,9 @@ async fn execute(
 ) -> Result<Option<String>, Error> {
     match order {
         ServerCommand::Inspect => {}
-        ServerCommand::Survey(schemas) => answer.survey = inventory::read(session, schemas).await?,
+        ServerCommand::Survey(schemas) => answer.survey = survey::read(session, schemas).await?,
         ServerCommand::ReadCounters(schemas) => answer.counters = listing::counters(session, schemas).await?,
-        ServerCommand::FindWriters(schemas) => answer.has_writers = inventory::has_writers(session, schemas).await?,
+        ServerCommand::FindWriters(schemas) => answer.has_writers = survey::has_writers(session, schemas).await?,
         ServerCommand::RaiseCounters(wanted) => {
             for (table, next) in wanted {
                 counters::raise_once(session, table, *next).await?;
@@ -83,7 +84,20 @@ async fn execute(
         ServerCommand::Create(definition) => {
             // A job creates only the schemas that have tables.
             create::ensure_schema(session, &definition.object.scope, None).await?;
-            programs::create(session, definition).await?;
+            if programs::find(session, &definition.object).await?.is_some() {
+                answer.has_same_definition = programs::is_same(session, meta.schema(), definition).await?;
+            } else {
+                programs::create(session, meta.schema(), definition).await?;
+                answer.has_same_definition = true;
+            }
+        }
+        ServerCommand::Compare(definition) => {
+            answer.has_same_definition = programs::is_same(session, meta.schema(), definition).await?
+        }
+        ServerCommand::DigestPrograms { schemas, exclude } => {
+            let listed = programs::list(session, &format!("IN ({})", quote::text_list(schemas))).await?;
+            let filter = ItemFilter::excluding(exclude);
+            answer.programs_digest = programs::digest(listed.iter().filter(|program| filter.selects(&program.item(), None)));
         }
         ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
         ServerCommand::TryTrigger(definition) => programs::try_trigger(session, &trial_schema(meta.schema()), definition).await?,

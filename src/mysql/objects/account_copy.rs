@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::core::inventory::{ItemKind, ItemName, ItemResult};
 use crate::core::printable::one_line;
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::sql::token::{Escapes, SqlToken, spanned};
 use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
@@ -155,7 +156,8 @@ impl AccountScript {
         let reason = if self.is_public_role() && !target.flavor().server().is_mariadb() {
             "MySQL has no role that every account holds".to_owned()
         } else if let Some(found) = self.read_copy(target).await? {
-            let is_same = found.to_string() == self.to_string() || copied::is_recorded(target, &self.digest_with(&found)).await;
+            let is_same = found.to_string() == self.to_string()
+                || copied::is_recorded(target, META_SCHEMA_DEFAULT, &self.digest_with(&found)).await;
             if is_same && found.credentials.hash == self.credentials.hash {
                 return Ok(Some(Ok(String::new())));
             }
@@ -255,7 +257,7 @@ impl AccountScript {
         let Some(copy) = self.read_copy(target).await? else {
             return Ok(Err("the target does not list it after its creation".to_owned()));
         };
-        copied::record(target, &self.digest_with(&copy)).await?;
+        copied::record(target, META_SCHEMA_DEFAULT, &self.digest_with(&copy)).await?;
         let remark = "without its secondary password, which cannot be copied";
         Ok(Ok(if self.credentials.has_second_password { remark } else { "" }.to_owned()))
     }

@@ -121,6 +121,15 @@ pub(crate) async fn show(session: &mut Session, account: &ServerObject, schemas:
             grants.extend(grants_of(session, &holder, schema).await?);
         }
     }
+    let mut roles = Vec::new();
+    if session.flavor().has_dynamic_privileges() {
+        let sql = format!(
+            "SELECT CONCAT(from_user, '@', from_host), @@activate_all_roles_on_login OR (from_user, from_host) IN \
+             (SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {is_it}) \
+             FROM (SELECT to_user AS user, to_host AS host, from_user, from_host FROM mysql.role_edges) edges WHERE {is_it}"
+        );
+        roles = session.rows::<(String, bool)>(sql).await?;
+    }
     let account = account.clone();
     let tls_details = [cipher, issuer, subject];
     let grants = grants.into_iter().collect::<Vec<_>>();
@@ -134,6 +143,7 @@ pub(crate) async fn show(session: &mut Session, account: &ServerObject, schemas:
         is_expired,
         connections_max,
         grants,
+        roles: roles.into_iter().collect(),
     })
 }
 

@@ -1,7 +1,6 @@
-//! Lets a later run of `peer copy` recognize the objects that an earlier one created. Two servers may print one definition
+//! Lets a later copy or switch recognize the objects that an earlier one created. Two servers may print one definition
 //! differently, so a table of the meta schema records a digest of each pair of texts that belong together.
 
-use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -9,8 +8,8 @@ use crate::mysql::session::Session;
 const TABLE: &str = "copied_object";
 
 /// `digest` has 64 hexadecimal digits.
-pub(super) async fn is_recorded(target: &mut Session, digest: &str) -> bool {
-    let table = quote::qualified(META_SCHEMA_DEFAULT, TABLE);
+pub(super) async fn is_recorded(target: &mut Session, meta_schema: &str, digest: &str) -> bool {
+    let table = quote::qualified(meta_schema, TABLE);
     let sql = format!("SELECT 1 FROM {table} WHERE digest = '{digest}'");
     target.exists(sql).await.unwrap_or(false)
 }
@@ -19,8 +18,8 @@ pub(super) async fn is_recorded(target: &mut Session, digest: &str) -> bool {
 ///
 /// # Errors
 /// The connection is gone.
-pub(super) async fn record(target: &mut Session, digest: &str) -> Result<(), Error> {
-    let table = quote::qualified(META_SCHEMA_DEFAULT, TABLE);
+pub(super) async fn record(target: &mut Session, meta_schema: &str, digest: &str) -> Result<(), Error> {
+    let table = quote::qualified(meta_schema, TABLE);
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {table} (digest BINARY(64) PRIMARY KEY) ENGINE=InnoDB; \
          INSERT IGNORE INTO {table} VALUES ('{digest}')"

@@ -114,7 +114,7 @@ pub(crate) async fn counters(session: &mut Session, schemas: &[String]) -> Resul
 }
 
 /// Whether the account may read the definitions of other accounts' routines.
-pub(super) fn reads_routines(grants: &Grants) -> bool {
+pub(crate) fn reads_routines(grants: &Grants) -> bool {
     if grants.flavor().has_dynamic_privileges() {
         grants.has_global("SHOW_ROUTINE") || grants.has_global("SELECT")
     } else {
@@ -122,7 +122,8 @@ pub(super) fn reads_routines(grants: &Grants) -> bool {
     }
 }
 
-fn unlisted(grants: &Grants, schema: &str) -> Vec<ItemName> {
+/// Returns the kinds of object in a schema that the account cannot see completely.
+pub(crate) fn unlisted(grants: &Grants, schema: &str) -> Vec<ItemName> {
     let may = |privilege: &str| grants.has(privilege, schema);
     let sees_routines = reads_routines(grants) || ["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"].into_iter().any(may);
     let kinds = [

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use crate::core::inventory::{CopyInventory, ItemKind, UNLISTED};
+use crate::core::inventory::{Inventory, ItemKind, UNLISTED};
 use crate::core::scope::protected_schemas::{META_SCHEMA_DEFAULT, shadow_schema};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -24,7 +24,7 @@ const PROGRAM_KINDS: [ItemKind; 5] = [
 
 /// What a copy will do. Objects that the account cannot list are assumed to exist.
 pub(crate) struct CopyNeeds<'a> {
-    pub inventory: &'a CopyInventory,
+    pub inventory: &'a Inventory,
     pub needs_binlog: bool,
     pub compares_definers: bool,
     /// The user names of the programs' definers.

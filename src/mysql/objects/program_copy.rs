@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use regex::{NoExpand, Regex};
+use regex::Regex;
 
-use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
-use crate::core::inventory::{ItemName, ItemResult};
-use crate::core::stable_hash::hex256;
+use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME};
+use crate::core::inventory::{ItemName, ItemResult, definition_result};
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::mysql::error::Error;
-use crate::mysql::objects::copied;
-use crate::mysql::objects::programs::{self, ListedProgram};
+use crate::mysql::objects::programs::{self, ListedProgram, with_definer};
 use crate::mysql::session::Session;
 use crate::mysql::{grants, quote};
 
@@ -85,8 +84,7 @@ impl<'a> ProgramCopier<'a> {
         let Ok(definition) = self.read(program).await? else {
             return Ok(false);
         };
-        let wanted = with_definer(&definition.statement, &self.own);
-        Ok(self.recognize(&definition.object, &wanted).await?.is_ok())
+        programs::is_same(self.target, META_SCHEMA_DEFAULT, &definition).await
     }
 
     /// Drops a trigger that `copy` has created.
@@ -98,7 +96,7 @@ impl<'a> ProgramCopier<'a> {
     /// Returns the program's definition for the target, or why it has none.
     async fn read(&mut self, program: &ListedProgram) -> Result<Result<ObjectDefinition, String>, Error> {
         let schema = &program.object.scope;
-        Ok(match show(self.source, &program.object).await {
+        Ok(match programs::show(self.source, &program.object).await {
             Ok(definition) if self.renamed.is_some() && names_schema(&definition.statement, schema) => Err(format!(
                 "its definition refers to the schema `{schema}`, which has a different name on the target"
             )),
@@ -114,7 +112,8 @@ impl<'a> ProgramCopier<'a> {
         let wanted = with_definer(&definition.statement, &own);
         self.target.execute("SET NAMES utf8mb4; SET SESSION sql_mode = ''").await?;
         if programs::find(self.target, &definition.object).await?.is_some() {
-            return self.recognize(&definition.object, &wanted).await;
+            let is_same = programs::is_same(self.target, META_SCHEMA_DEFAULT, &definition).await?;
+            return Ok(definition_result(is_same));
         }
         let definer = definition.definer();
         let user = |account: &str| account.rsplit_once('@').map(|(user, _)| user.to_owned());
@@ -127,7 +126,7 @@ impl<'a> ProgramCopier<'a> {
         // Even with consent, the copying account never runs the code of an ordinary user.
         let is_replaceable = user(&definer).as_deref() == Some("root") || is_invoker_view(&wanted);
         let keeps_definer = *new_definer != own
-            && match programs::create(self.target, &definition).await {
+            && match programs::create(self.target, META_SCHEMA_DEFAULT, &definition).await {
                 Err(error) if error.server_code() == Some(NEEDS_GLOBAL_PRIVILEGE) && is_replaceable => {
                     let risk =
                         format!("{own} would become its definer, because that account may not name {definer} as a definer");
@@ -139,8 +138,8 @@ impl<'a> ProgramCopier<'a> {
                 created => created.map(|()| true)?,
             };
         if !keeps_definer {
-            definition.statement.clone_from(&wanted);
-            programs::create(self.target, &definition).await?;
+            definition.statement = wanted;
+            programs::create(self.target, META_SCHEMA_DEFAULT, &definition).await?;
             remarks.extend((own != definer).then(|| format!("its definer is {own} instead of {definer}")));
         } else if lacks_account(self.target, &definer).await {
             remarks.push(format!(
@@ -150,35 +149,7 @@ impl<'a> ProgramCopier<'a> {
         if program.object.kind == ObjectKind::Event && program.runs_as_definer {
             remarks.push("disabled; enable it with ALTER EVENT when the target becomes the primary".to_owned());
         }
-        self.remember(&definition.object, &wanted).await?;
         Ok(Ok(remarks.join("; ")))
-    }
-
-    /// Returns a digest of the source's text `wanted` together with the target's; `None` if both are the same.
-    async fn text_pair(&mut self, object: &ServerObject, wanted: &str) -> Result<Option<String>, Error> {
-        let found = with_definer(&show(self.target, object).await?.statement, &self.own);
-        Ok((found != wanted).then(|| hex256(format!("{object}\0{wanted}\0{found}").as_bytes())))
-    }
-
-    /// Checks that an existing object has the source's definition.
-    async fn recognize(&mut self, object: &ServerObject, wanted: &str) -> Result<ItemResult, Error> {
-        match self.text_pair(object, wanted).await? {
-            Some(digest) if !copied::is_recorded(self.target, &digest).await => {
-                let reason = "the target has a different definition under this name; to copy the source's definition, drop the \
-                    object on the target first";
-                Ok(Err(reason.to_owned()))
-            }
-            _ => Ok(Ok(String::new())),
-        }
-    }
-
-    /// Records a new object for `recognize`.
-    async fn remember(&mut self, object: &ServerObject, wanted: &str) -> Result<(), Error> {
-        match self.text_pair(object, wanted).await {
-            Ok(Some(digest)) => copied::record(self.target, &digest).await,
-            Err(error) if error.is_connection_gone() => Err(error),
-            Ok(None) | Err(_) => Ok(()),
-        }
     }
 
     /// Returns why the definer `to` on the target needs consent; `None` if it is no stronger than `from` on the source.
@@ -211,14 +182,6 @@ impl<'a> ProgramCopier<'a> {
     }
 }
 
-/// Reads a definition with its schema as the default, so that `SHOW CREATE VIEW` omits the schema's name.
-async fn show(session: &mut Session, object: &ServerObject) -> Result<ObjectDefinition, Error> {
-    session
-        .execute(format!("SET NAMES utf8mb4; USE {}", quote::identifier(&object.scope)))
-        .await?;
-    programs::show(session, object).await
-}
-
 /// Returns whether the account is known not to exist. Returns false if `mysql.user` cannot be read.
 async fn lacks_account(session: &mut Session, account: &str) -> bool {
     let sql = format!(
@@ -226,15 +189,6 @@ async fn lacks_account(session: &mut Session, account: &str) -> bool {
         quote::text(account)
     );
     matches!(session.first::<u64>(sql).await, Ok(Some(0)))
-}
-
-/// Replaces the definer in the output of SHOW CREATE. Under `ANSI_QUOTES` the original definer is in double quotes. The
-/// replacement uses backticks, which are valid in every mode.
-fn with_definer(statement: &str, account: &str) -> String {
-    let (user, host) = account.rsplit_once('@').unwrap_or((account, ""));
-    let clause = format!("DEFINER={}@{}", quote::identifier(user), quote::identifier(host));
-    let definer = Regex::new(&format!("DEFINER={QUOTED_NAME}@{QUOTED_NAME}")).expect("the pattern is constant");
-    definer.replace(statement, NoExpand(&clause)).into_owned()
 }
 
 fn is_invoker_view(statement: &str) -> bool {

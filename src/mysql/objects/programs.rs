@@ -5,14 +5,17 @@
 use std::sync::LazyLock;
 
 use itertools::Itertools;
-use regex::Regex;
+use regex::{NoExpand, Regex};
+use serde::Serialize;
 
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
 use crate::core::inventory::ItemName;
 use crate::core::sql::token::{Escapes, SqlToken, spanned};
+use crate::core::stable_hash::hex256;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::objects::copied;
 use crate::mysql::quote;
 use crate::mysql::session::{Session, text_of};
 
@@ -35,19 +38,27 @@ const REMOVED_MODES: [&str; 11] = [
     "POSTGRESQL",
 ];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct ListedProgram {
     pub object: ServerObject,
     pub definer: String,
     /// False for SQL SECURITY INVOKER, and for an event that is disabled.
     pub runs_as_definer: bool,
     pub body: String,
+    /// A text that changes with the rest of the definition.
+    revision: String,
 }
 
 impl ListedProgram {
     pub(crate) fn item(&self) -> ItemName {
-        ItemName::new(self.object.kind.into(), &self.object.scope, &self.object.name)
+        ItemName::from(&self.object)
     }
+}
+
+/// Returns a digest that changes when one of the programs is redefined, enabled or disabled.
+pub(crate) fn digest<'a>(programs: impl IntoIterator<Item = &'a ListedProgram>) -> String {
+    let sorted: Vec<_> = programs.into_iter().sorted().collect();
+    hex256(&serde_json::to_vec(&sorted).expect("texts can be serialized"))
 }
 
 /// Lists the programs whose schema meets `condition`, such as `= 'shop'`, in the order in which they must be created.
@@ -65,25 +76,36 @@ async fn list_kind(session: &mut Session, kind: ObjectKind, schema: &str, name: 
     let query = match kind {
         ObjectKind::User => return Ok(Vec::new()),
         ObjectKind::Function | ObjectKind::Procedure => format!(
-            "ROUTINE_SCHEMA, ROUTINE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', ROUTINE_DEFINITION FROM information_schema.ROUTINES \
+            "ROUTINE_SCHEMA, ROUTINE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', ROUTINE_DEFINITION, \
+             CONCAT(CREATED, LAST_ALTERED) FROM information_schema.ROUTINES \
              WHERE ROUTINE_TYPE = '{}' AND ROUTINE_SCHEMA {schema} AND ROUTINE_NAME {name}",
             kind.to_string().to_uppercase()
         ),
         ObjectKind::View => format!(
-            "TABLE_SCHEMA, TABLE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', VIEW_DEFINITION FROM information_schema.VIEWS \
-             WHERE TABLE_SCHEMA {schema} AND TABLE_NAME {name}"
+            "TABLE_SCHEMA, TABLE_NAME, NULL, DEFINER, SECURITY_TYPE = 'DEFINER', VIEW_DEFINITION, CONCAT(CHECK_OPTION, SECURITY_TYPE) \
+             FROM information_schema.VIEWS WHERE TABLE_SCHEMA {schema} AND TABLE_NAME {name}"
         ),
         ObjectKind::Event => format!(
-            "EVENT_SCHEMA, EVENT_NAME, NULL, DEFINER, STATUS = 'ENABLED', EVENT_DEFINITION FROM information_schema.EVENTS \
+            "EVENT_SCHEMA, EVENT_NAME, NULL, DEFINER, STATUS = 'ENABLED', EVENT_DEFINITION, \
+             CONCAT_WS(' ', EXECUTE_AT, INTERVAL_VALUE, INTERVAL_FIELD, STARTS, ENDS) FROM information_schema.EVENTS \
              WHERE EVENT_SCHEMA {schema} AND EVENT_NAME {name}"
         ),
         ObjectKind::Trigger => format!(
-            "TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE, DEFINER, 1, NULL FROM information_schema.TRIGGERS \
+            "TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE, DEFINER, 1, ACTION_STATEMENT, CONCAT(CREATED) \
+             FROM information_schema.TRIGGERS \
              WHERE EVENT_OBJECT_SCHEMA {schema} AND TRIGGER_NAME {name} ORDER BY ACTION_ORDER"
         ),
     };
-    type Columns = (String, String, Option<String>, Option<String>, Option<bool>, Option<Vec<u8>>);
-    let program = |(scope, name, table, definer, runs_as_definer, body): Columns| ListedProgram {
+    type Columns = (
+        String,
+        String,
+        Option<String>,
+        Option<String>,
+        Option<bool>,
+        Option<Vec<u8>>,
+        Option<String>,
+    );
+    let program = |(scope, name, table, definer, runs_as_definer, body, revision): Columns| ListedProgram {
         object: ServerObject {
             kind,
             table: table.map(|table| TableName::new(&scope, table)),
@@ -93,6 +115,7 @@ async fn list_kind(session: &mut Session, kind: ObjectKind, schema: &str, name: 
         definer: definer.unwrap_or_default(),
         runs_as_definer: runs_as_definer != Some(false),
         body: String::from_utf8_lossy(&body.unwrap_or_default()).into_owned(),
+        revision: revision.unwrap_or_default(),
     };
     Ok(session
         .rows(format!("SELECT {query}"))
@@ -108,6 +131,7 @@ pub(crate) async fn find(session: &mut Session, object: &ServerObject) -> Result
     Ok(programs.into_iter().find(|program| program.object == *object))
 }
 
+/// Reads a definition with its schema as the default, so that `SHOW CREATE VIEW` omits the schema's name.
 pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result<ObjectDefinition, Error> {
     let at: usize = match object.kind {
         ObjectKind::User => return Err(session.unexpected(object.to_string(), "a stored program")),
@@ -115,7 +139,10 @@ pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result
         ObjectKind::Function | ObjectKind::Procedure | ObjectKind::Trigger => 2,
         ObjectKind::Event => 3,
     };
-    session.execute("SET SESSION sql_mode = ''").await?;
+    let schema = quote::identifier(&object.scope);
+    session
+        .execute(format!("SET NAMES utf8mb4; SET SESSION sql_mode = ''; USE {schema}"))
+        .await?;
     let sql = format!("SHOW CREATE {} {}", object.kind, quoted(object));
     let row: Option<mysql_async::Row> = session.first(sql).await?;
     let Some((mut statement, row)) = row.and_then(|row| Some((row.get_opt::<String, _>(at)?.ok()?, row))) else {
@@ -185,12 +212,49 @@ fn normalize_trigger_header(statement: &str, name: &str, table: &str) -> Option<
     ))
 }
 
-/// Creates a program unless it already exists.
-pub(crate) async fn create(session: &mut Session, definition: &ObjectDefinition) -> Result<(), Error> {
-    match find(session, &definition.object).await? {
-        Some(_) => Ok(()),
-        None => run_in(session, &definition.object.scope, definition).await,
+/// Creates a program, and records it in `meta_schema` for `is_same`.
+pub(crate) async fn create(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<(), Error> {
+    run_in(session, &definition.object.scope, definition).await?;
+    match text_pair(session, definition).await {
+        Ok(Some(digest)) => copied::record(session, meta_schema, &digest).await,
+        Err(error) if error.is_connection_gone() => Err(error),
+        Ok(None) | Err(_) => Ok(()),
     }
+}
+
+/// Whether the server's program of this name, which must exist, has this definition or was created from it. The definer may differ.
+pub(crate) async fn is_same(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<bool, Error> {
+    Ok(match text_pair(session, definition).await? {
+        Some(digest) => copied::is_recorded(session, meta_schema, &digest).await,
+        None => true,
+    })
+}
+
+/// Returns a digest of the definition together with the server's; `None` if both have the same text.
+async fn text_pair(session: &mut Session, definition: &ObjectDefinition) -> Result<Option<String>, Error> {
+    let object = &definition.object;
+    let text = |definition: &ObjectDefinition| {
+        // The collation depends on the client that has created the object.
+        let settings = definition.settings.iter().filter(|(name, _)| name != "collation_connection");
+        format!(
+            "{}\0{}",
+            settings.map(|(_, value)| value).join("\0"),
+            with_definer(&definition.statement, "")
+        )
+    };
+    let wanted = text(definition);
+    let found = text(&show(session, object).await?);
+    Ok((found != wanted).then(|| hex256(format!("{object}\0{wanted}\0{found}").as_bytes())))
+}
+
+/// Replaces the definer in the output of SHOW CREATE. Under `ANSI_QUOTES` the original definer is in double quotes. The
+/// replacement uses backticks, which are valid in every mode.
+pub(super) fn with_definer(statement: &str, account: &str) -> String {
+    static DEFINER: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(&format!("DEFINER={QUOTED_NAME}@{QUOTED_NAME}")).expect("a valid pattern"));
+    let (user, host) = account.rsplit_once('@').unwrap_or((account, ""));
+    let clause = format!("DEFINER={}@{}", quote::identifier(user), quote::identifier(host));
+    DEFINER.replace(statement, NoExpand(&clause)).into_owned()
 }
 
 /// Tests whether the server accepts a trigger, by creating it on an empty copy of its table in `trial_schema`. The real trigger

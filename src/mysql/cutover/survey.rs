@@ -2,7 +2,7 @@
 //! despite `read_only`.
 
 use crate::core::cutover::definers::{StoredProgram, unfenced};
-use crate::core::cutover::server_command::{Inventory, ObjectKind, ServerObject};
+use crate::core::cutover::server_command::{ObjectKind, ServerObject, ServerSurvey};
 use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -14,18 +14,16 @@ use crate::mysql::session::Session;
 const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
 
 /// Surveys a server for the given schemas. Triggers are listed in firing order.
-pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Inventory, Error> {
+pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<ServerSurvey, Error> {
     let grants = Grants::read(session).await?;
-    let sees_programs = schemas
-        .iter()
-        .all(|schema| grants.has("SELECT", schema) && grants.has("TRIGGER", schema))
-        && (grants.has_global("SHOW_ROUTINE") || grants.has_global("SELECT"));
+    let is_listed = |schema: &String| listing::unlisted(&grants, schema).is_empty();
+    let sees_programs = schemas.iter().all(is_listed) && listing::reads_routines(&grants);
     let sees_server = ["mysql", "performance_schema"]
         .iter()
         .all(|schema| grants.has("SELECT", schema))
         && ["EVENT", "PROCESS"].iter().all(|privilege| grants.has_global(privilege));
     let flavor = session.flavor();
-    let mut inventory = Inventory {
+    let mut survey = ServerSurvey {
         forgets_settings: !flavor.can_persist(),
         limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
         sees_all: sees_programs && sees_server,
@@ -33,26 +31,26 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<In
             && grants.has_or_super("CONNECTION_ADMIN"),
         may_define: grants.has_or_super("SET_USER_ID") || grants.has_global("SET_ANY_DEFINER"),
         may_create_accounts: grants.has_global("CREATE USER"),
-        ..Inventory::default()
+        ..ServerSurvey::default()
     };
     let tables = listing::tables(session, schemas).await?;
-    inventory.tables = tables.into_iter().map(|table| table.name).collect();
-    inventory.schemas = listing::user_schemas(session).await?;
-    inventory.schemas.retain(|schema| session.allowed_schemas().allows(schema));
+    survey.tables = tables.into_iter().map(|table| table.name).collect();
+    survey.schemas = listing::user_schemas(session).await?;
+    survey.schemas.retain(|schema| session.allowed_schemas().allows(schema));
     let programs = programs::list(session, "NOT IN ('mysql', 'sys')").await?;
     for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
-        inventory.objects.push(program.object.clone());
-        let defined = inventory.definers.entry(program.definer.clone()).or_default();
+        survey.objects.push(program.object.clone());
+        let defined = survey.definers.entry(program.definer.clone()).or_default();
         defined.push(program.object.clone());
-        inventory
+        survey
             .active
             .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
     }
-    if inventory.sees_all {
-        inventory_accounts(session, schemas, &programs, &grants, &mut inventory).await?;
-        inventory.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
+    if survey.sees_all {
+        survey_accounts(session, schemas, &programs, &grants, &mut survey).await?;
+        survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
     }
-    if inventory.sees_all && inventory.limited_flavor.is_none() {
+    if survey.sees_all && survey.limited_flavor.is_none() {
         let sql = format!(
             "SELECT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE MEMBER_STATE <> 'OFFLINE'), {}",
             if flavor.can_persist() {
@@ -61,17 +59,17 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<In
                 "FALSE"
             }
         );
-        (inventory.is_group_member, inventory.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
+        (survey.is_group_member, survey.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
     }
-    Ok(inventory)
+    Ok(survey)
 }
 
-async fn inventory_accounts(
+async fn survey_accounts(
     session: &mut Session,
     schemas: &[String],
     programs: &[ListedProgram],
     grants: &Grants,
-    inventory: &mut Inventory,
+    survey: &mut ServerSurvey,
 ) -> Result<(), Error> {
     let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
@@ -87,7 +85,7 @@ async fn inventory_accounts(
             is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
             body: program.body.clone(),
         });
-    inventory.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
+    survey.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
     let own_programs: Vec<_> = programs
         .iter()
         .filter(|program| schemas.contains(&program.object.scope))
@@ -96,7 +94,7 @@ async fn inventory_accounts(
         let protected = own_programs
             .iter()
             .filter(|program| is_among(&system_users, &program.definer));
-        inventory.protected = protected.map(|program| program.object.clone()).collect();
+        survey.protected = protected.map(|program| program.object.clone()).collect();
     }
     let writers = accounts::with_privileges(session, schemas, WRITES).await?;
     let writers: Vec<_> = writers
@@ -110,8 +108,8 @@ async fn inventory_accounts(
     let login = |process: &Process| (process.user.clone(), client_host(process).to_owned());
     let own_login = clients.iter().find(|process| process.id == own_id).map(login);
     clients.retain(|process| !process.command.starts_with("Binlog Dump") && Some(login(process)) != own_login);
-    inventory.privileged = writers.iter().map(|account| name(account)).collect();
-    inventory.connected = writers
+    survey.privileged = writers.iter().map(|account| name(account)).collect();
+    survey.connected = writers
         .iter()
         .filter(|account| clients.iter().any(|client| may_use(client, account)))
         .map(|account| name(account))
@@ -126,13 +124,13 @@ async fn inventory_accounts(
     };
     let is_used =
         |account: &&ServerObject| is_user(account) || own_programs.iter().any(|program| program.definer == name(account));
-    inventory.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
-    inventory.objects.extend(all);
+    survey.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
+    survey.objects.extend(all);
     let sql =
         "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'AUTHENTICATION' AND PLUGIN_STATUS = 'ACTIVE'";
     for plugin in session.rows::<String>(sql).await? {
         let sql = format!("SELECT user, host FROM mysql.user WHERE plugin = {}", quote::text(&plugin));
-        inventory.plugins.insert(plugin, accounts::list(session, &sql).await?);
+        survey.plugins.insert(plugin, accounts::list(session, &sql).await?);
     }
     Ok(())
 }
