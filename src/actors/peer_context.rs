@@ -65,6 +65,7 @@ pub struct PeerContext {
     configured_address: Option<SocketAddr>,
     /// `limits.memory` in bytes.
     memory_bytes: u64,
+    is_embedded: bool,
     windows: WindowBudget,
     link_rates: LinkRates,
     verify_feeds: VerifyFeeds,
@@ -80,6 +81,7 @@ impl PeerContext {
             cluster_name: config.cluster_name.clone(),
             configured_address: config.advertise_peer,
             memory_bytes: config.memory_bytes,
+            is_embedded: config.is_embedded,
             windows: WindowBudget::new(config.memory_bytes / GROWTH_SHARE),
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
             verify_feeds: VerifyFeeds::default(),
@@ -102,6 +104,11 @@ impl PeerContext {
     /// Returns this peer's generation, a number that increases with each start.
     pub fn generation(&self) -> Generation {
         self.args.generation
+    }
+
+    /// See `Config::is_embedded`.
+    pub fn is_embedded(&self) -> bool {
+        self.is_embedded
     }
 
     pub fn cluster_name(&self) -> &str {

@@ -61,6 +61,8 @@ pub struct Config {
     pub advertise_peer: Option<SocketAddr>,
     /// Maximum bytes of changes that this process may buffer in memory.
     pub memory_bytes: u64,
+    /// Whether this is the private peer of `peer copy`, which checks its one job itself. Not a setting.
+    pub is_embedded: bool,
     /// Maximum size of each spill file, in bytes. A spill file stores the unacknowledged changes of a two-way job.
     pub spill_bytes: u64,
     pub links: LinkLimits,
@@ -203,6 +205,7 @@ impl Reader<'_> {
             listen_nomad,
             advertise_peer,
             memory_bytes,
+            is_embedded: false,
             spill_bytes,
             links,
             secrets,

@@ -148,6 +148,12 @@ impl<T> ByteReceiver<T> {
         self.peeked.take().or_else(|| self.receiver.try_recv().ok())
     }
 
+    /// Like `try_recv`, but leaves the item in the channel unless `is_wanted` accepts it.
+    pub(crate) fn try_recv_if(&mut self, is_wanted: impl FnOnce(&T) -> bool) -> Option<SizedItem<T>> {
+        self.peeked = self.try_recv();
+        self.peeked.take_if(|next| is_wanted(&next.item))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.peeked.is_none() && self.receiver.is_empty()
     }

@@ -3,10 +3,8 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::requests::check::check_job;
@@ -36,9 +34,6 @@ use crate::telemetry::log;
 use crate::telemetry::log_format::LogFormat;
 use crate::transport::key::ClusterKey;
 
-/// Interval at which the sink's state is read from memory. Its status is published only once a second.
-const FEED_INTERVAL: Duration = Duration::from_millis(10);
-
 pub(crate) struct EmbeddedPeer {
     parts: RunningNode,
     _folder: TempDir,
@@ -63,8 +58,9 @@ impl EmbeddedPeer {
             .tempdir()
             .map_err(|error| unusable(error.to_string()))?;
         let text = "[peer]\ndata_dir = \".\"\n[listen]\npeer = \"127.0.0.1:0\"\n";
-        let config =
+        let mut config =
             parse_cluster(text, Some(folder.path()), &Overrides::default(), "peer-copy").map_err(CommandError::failed)?;
+        config.is_embedded = true;
         let key = ClusterKey::generate().and_then(|key| key.save(&config.key_file));
         key.map_err(|error| CommandError::failed(error.fault()))?;
         credentials::set_store(config.secrets.clone().with_passwords(passwords));
@@ -96,10 +92,9 @@ impl EmbeddedPeer {
     /// Waits until the job has created its tables, and at most `tables_left` of them lack rows or indexes.
     pub(crate) async fn await_copy(&self, spec: &JobSpec, tables_left: usize) {
         let feeds = self.parts.handle.me().verify_feeds();
-        let uncopied = || feeds.get(&first_incarnation(spec))?.uncopied_tables();
-        while uncopied().is_none_or(|count| count > tables_left) {
-            sleep(FEED_INTERVAL).await;
-        }
+        feeds
+            .await_copy(&first_incarnation(spec), |uncopied| uncopied.len() <= tables_left)
+            .await;
     }
 
     /// Waits until the job has applied `executed`, and returns the last transaction that has changed the target.

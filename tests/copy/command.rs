@@ -640,3 +640,62 @@ fn rerun_works_after_a_dropped_schema_and_a_new_server_identity() {
     assert_failure(user.copy(&[]), &[&sync.join(" ")]);
     assert_output(user.copy(&sync), 0, &["is equal"]);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn batches_of_small_tables_hide_neither_a_rejected_row_nor_a_difference() {
+    let user = CopyUser::new("batches", &[]);
+    for number in 0..60 {
+        user.cluster.on_source(&[
+            &format!("CREATE TABLE {{}}.t{number} (id INT PRIMARY KEY, v INT) STATS_AUTO_RECALC = 0"),
+            &format!("INSERT INTO {{}}.t{number} VALUES (1, 1), (2, 2)"),
+        ]);
+    }
+    // This table is far larger than its statistics say.
+    user.cluster.on_source(&[
+        "INSERT INTO {}.t50 WITH RECURSIVE k (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM k WHERE n < 59) \
+         SELECT 3 + 60 * a.n + b.n, 0 FROM k a, k b",
+    ]);
+    let on_target = |statements: &[&str]| user.cluster.run(&user.target, statements);
+    on_target(&[
+        "CREATE DATABASE {}",
+        "CREATE TABLE {}.t30 (id INT PRIMARY KEY, v INT, CONSTRAINT small CHECK (v < 2)) STATS_AUTO_RECALC = 0",
+    ]);
+    assert_output(user.copy(&[]), 1, &["t30"]);
+    on_target(&["ALTER TABLE {}.t30 DROP CHECK small"]);
+    user.follow_and_kill(|| assert_eq!(user.difference(), None));
+    on_target(&[
+        "UPDATE {}.t10 SET v = 3 WHERE id = 2",
+        "INSERT INTO {}.t20 VALUES (3, 3)",
+        "ALTER TABLE {}.t40 MODIFY v SMALLINT",
+        "UPDATE {}.t50 SET v = 1 WHERE id = 3600",
+    ]);
+    let output = user.command(&user.url(user.target), &["--json"]).output().unwrap();
+    let first_line = output.stdout.split(|byte| *byte == b'\n').next().unwrap();
+    let result: Value = serde_json::from_slice(first_line).unwrap_or_else(|_| panic!("{:?}", output_text(&output)));
+    let items = result["inventory"].as_array().unwrap().iter();
+    let failed = items.filter(|item| item["kind"] == "table" && item["outcome"] == "failed");
+    let failed: Vec<_> = failed.map(|item| item["name"].as_str().unwrap()).collect();
+    assert_eq!(failed, ["t10", "t20", "t40", "t50"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn wide_tables_and_invalid_strings_are_copied_to_a_target_with_small_packets() {
+    let source = servers::start_series("5.7", "packets-old", &[]);
+    let target = servers::start_series("8.4", "packets-new", &["--max-allowed-packet=256K"]);
+    let user = CopyUser::between("packets", source, target);
+    for number in 0..40 {
+        let columns: String = (0..40)
+            .map(|at| format!(", a_column_with_a_long_name_{at} VARCHAR(20)"))
+            .collect();
+        user.cluster.on_source(&[
+            &format!("CREATE TABLE {{}}.t{number} (id INT PRIMARY KEY, v VARCHAR(9) CHARSET utf8mb4{columns})"),
+            "SET sql_mode = ''",
+            // An emoji as a surrogate pair.
+            &format!("INSERT INTO {{}}.t{number} (id, v) VALUES (1, x'eda0bdedb880')"),
+        ]);
+    }
+    assert_output(user.copy(&["--allow-stronger-definers"]), 0, &["46 rows compared"]);
+    assert_eq!(user.on_target("SELECT HEX(v) FROM {}.t39"), "EDA0BDEDB880");
+}

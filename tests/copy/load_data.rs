@@ -67,7 +67,7 @@ impl LoadFixture {
     /// Submits the chunk and waits for it. Returns the LOAD DATA statements that were begun for it.
     async fn copy(&mut self) -> Result<u64, Error> {
         let before = loads().await;
-        let work = Work::Chunk(self.chunk.clone(), None);
+        let work = Work::Chunks(vec![self.chunk.clone()], None);
         self.target.submit(work).await.expect("submitted");
         self.target.queue_mut().ended().await;
         let completed = self.target.completed().await;

@@ -46,8 +46,8 @@ async fn parallel_chunks_commit_in_order() {
         added: gtids("11").gtids().clone(),
         ..Group::default()
     };
-    submit(&mut target, Work::Chunk(chunk(0, 6_000), Some(empty))).await;
-    submit(&mut target, Work::Chunk(chunk(6_000, 6_002), None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(0, 6_000)], Some(empty))).await;
+    submit(&mut target, Work::Chunks(vec![chunk(6_000, 6_002)], None)).await;
     await_uncommitted_value(&fixture, 6_002, 6_002).await;
     assert!(fixture.rows().await.is_empty(), "the later chunk is executed and waits");
     blocked.query_drop("ROLLBACK").await.expect("unlocked");
@@ -69,11 +69,11 @@ async fn parallel_chunks_commit_in_order() {
 async fn chunk_of_a_replaced_owner_never_commits() {
     let fixture = TargetFixture::new("chunks_fence").await;
     let mut target = fixture.copying("a").await;
-    submit(&mut target, Work::Chunk(chunk(0, 10), None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(0, 10)], None)).await;
     complete(&mut target).await.expect("committed");
     fixture.take_epoch().await;
     // On the connection that is open already.
-    submit(&mut target, Work::Chunk(chunk(10, 20), None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(10, 20)], None)).await;
     let error = complete(&mut target).await.expect_err("lost");
     assert!(matches!(error, Error::FenceLost { .. }), "{error:?}");
     assert_eq!(fixture.rows().await.len(), 10);
@@ -85,7 +85,7 @@ async fn takeover_aborts_chunks_in_flight() {
     let fixture = TargetFixture::new("chunks_owner").await;
     let mut target = fixture.copying("a").await;
     let mut blocked = holder(&fixture, 11).await;
-    submit(&mut target, Work::Chunk(chunk(0, 11), None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(0, 11)], None)).await;
     await_uncommitted_value(&fixture, 10, 10).await;
     let mut next = fixture.acquire("b").await;
     complete(&mut target)
@@ -104,8 +104,8 @@ async fn rejected_chunk_rolls_back_and_conflicts_on_serial_retry() {
     let mut target = fixture.copying("a").await;
     let stray = format!("INSERT INTO {}.t VALUES (7, 700)", fixture.schema.base);
     servers().target.run(&[&stray]).await;
-    submit(&mut target, Work::Chunk(chunk(0, 10), None)).await;
-    submit(&mut target, Work::Chunk(chunk(10, 20), None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(0, 10)], None)).await;
+    submit(&mut target, Work::Chunks(vec![chunk(10, 20)], None)).await;
     let error = complete(&mut target).await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(7)");
     assert_eq!(fixture.rows().await, [(7, 700)].into(), "nothing of either chunk is left");
@@ -118,7 +118,7 @@ async fn connections_are_reused_and_closed_when_idle() {
     let mut target = fixture.copying("a").await;
     let before = fixture.sessions().await;
     for at in 0..3 {
-        submit(&mut target, Work::Chunk(chunk(at * 10, at * 10 + 10), None)).await;
+        submit(&mut target, Work::Chunks(vec![chunk(at * 10, at * 10 + 10)], None)).await;
         complete(&mut target).await.expect("committed");
     }
     assert_eq!(fixture.sessions().await, before + 1);

@@ -80,6 +80,7 @@ impl SinkHarness {
             committed_before: None,
             last_commit: None,
             rivals: Default::default(),
+            prechecks_source: true,
             endpoint,
             choose_source: Arc::new(move |avoid| {
                 if avoid.contains(&peer.id) {

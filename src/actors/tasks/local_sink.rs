@@ -113,6 +113,7 @@ impl LocalSink {
             skips: start.skips.clone(),
             resolve_request: start.resolve_request.clone(),
             rivals: start.rivals.clone(),
+            prechecks_source: !me.is_embedded(),
             endpoint: me.endpoint().clone(),
             leave_source: source_monitor(choose_source.clone(), live_out.clone(), me.roster()),
             choose_source,

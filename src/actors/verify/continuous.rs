@@ -159,7 +159,8 @@ impl ContinuousVerifier {
             query_source: verifications.query_source(&self.peer, &self.spec),
             applied: applied(&self.peer, &self.job),
             is_copied_again: recopy_detector(&self.target, &self.job, copy),
-            awaits_copy: None,
+            await_copy: None,
+            small_tables: Vec::new(),
             report,
         }
     }

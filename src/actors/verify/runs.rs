@@ -35,14 +35,14 @@ use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
-use crate::core::verify::request::{RowsRequest, RowsResponse, query_timeout};
+use crate::core::verify::request::{ROWS_MAX, RowsRequest, RowsResponse, query_timeout};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::{session, tables};
-use crate::mysql::verify::comparison::{self, AwaitsCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
+use crate::mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::mysql::{credentials, preflight};
 use crate::timer::ticker;
@@ -142,11 +142,29 @@ impl Verifications {
             match self.ask(peer, &record, order.take()).await {
                 Ok(Some(report)) if report.order != request => order = Some(request.clone()),
                 Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => return Ok(report),
-                Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
+                Ok(Some(report)) if report.reason.is_none() => {
+                    self.await_progress(&record.job_id()).await;
+                    seen_at = Instant::now();
+                    continue;
+                }
                 Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
                 _ => order = Some(request.clone()),
             }
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the job's comparison has ended. If it runs on another peer, waits only until that peer may be asked again.
+    async fn await_progress(&self, job: &JobId) {
+        let running = self
+            .reports
+            .lock()
+            .get(job)
+            .filter(|known| known.is_running())
+            .map(|known| known.report.clone());
+        match running {
+            Some(mut report) => drop(report.wait_for(|report| report.is_done || report.reason.is_some()).await),
+            None => sleep(POLL_INTERVAL).await,
         }
     }
 
@@ -271,8 +289,8 @@ impl Verifications {
         let sink = spec.require_mysql("`peer verify`")?;
         let target = Ownership::new(sink);
         let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
-        let awaits_copy = order.copy_run.map(|_| awaits_copy(peer, &job));
-        for row in copy.iter_mut().filter(|_| awaits_copy.is_some()) {
+        let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
+        for row in copy.iter_mut().filter(|_| overlaps_copy) {
             (row.is_done, row.lacks_indexes) = (true, false);
         }
         let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
@@ -317,22 +335,22 @@ impl Verifications {
         self.reports.lock().insert(job.clone(), comparison);
         let query_source = self.query_source(peer, spec);
         let args = VerifyArgs {
+            small_tables: small_tables(&tables, &copy, &report),
             tables,
             target: spec.sink.endpoint().clone(),
             digesters: self.digesters.clone(),
             query_source,
             applied: if is_finished {
-                Arc::new(|| {
-                    Some(Applied {
-                        is_final: true,
-                        ..Applied::default()
-                    })
-                })
+                let (_, at_rest) = watch::channel(Applied {
+                    is_final: true,
+                    ..Applied::default()
+                });
+                Arc::new(move || Some(at_rest.clone()))
             } else {
                 applied(peer, &job)
             },
             is_copied_again: recopy_detector(&target, &job, copy),
-            awaits_copy,
+            await_copy: overlaps_copy.then(|| await_copy(peer, &job)),
             report: sender.clone(),
         };
         info!(job = %job, tables = report.tables.len(), "comparison started");
@@ -581,6 +599,18 @@ pub(super) async fn begin(
     Ok((tables, report))
 }
 
+/// Returns the indexes of the tables that were small when their copy began. Only `peer copy` runs while that is still true.
+fn small_tables(tables: &[Arc<TableSchema>], copy: &[CopyRow], report: &VerifyReport) -> Vec<usize> {
+    let small = copy
+        .iter()
+        .filter(|row| row.rows_estimate.is_some_and(|rows| rows <= ROWS_MAX as u64));
+    let small: BTreeSet<&TableName> = small.map(|row| &row.table).collect();
+    let is_due = |result: &TableResult| report.order.copy_run.is_some() && !result.is_done && result.left_out.is_none();
+    (0..tables.len())
+        .filter(|at| is_due(&report.tables[*at]) && small.contains(&tables[*at].name))
+        .collect()
+}
+
 /// Returns why a table is excluded from the comparison, or `None` if its rows must match.
 fn exclusion_reason(table: &TableSchema, is_copied: bool, extra_rows: ExtraRows) -> Option<&'static str> {
     if !is_copied {
@@ -697,13 +727,13 @@ pub(crate) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
     Arc::new(move || feeds.get(&job).map(|feed| feed.applied()))
 }
 
-fn awaits_copy(peer: &PeerHandle, job: &JobId) -> AwaitsCopy {
+fn await_copy(peer: &PeerHandle, job: &JobId) -> AwaitCopy {
     let feeds = peer.me().verify_feeds().clone();
-    let peer = peer.clone();
     let job = job.clone();
-    Arc::new(move |table| match feeds.get(&job) {
-        Some(feed) => !feed.is_copied(table),
-        None => !peer.record(&job.name).is_some_and(|record| is_finished(&record)),
+    Arc::new(move |table| {
+        let feeds = feeds.clone();
+        let job = job.clone();
+        Box::pin(async move { feeds.await_copy(&job, |uncopied| !uncopied.contains(&table)).await })
     })
 }
 

@@ -16,8 +16,9 @@ pub(super) const START_OVER: &str =
     "to make the target equal to the source, whatever it holds, add --restart --existing-table sync";
 
 /// The phrases that have an equivalent, as regular expressions.
-const EQUIVALENTS: [(&str, &str); 8] = [
+const EQUIVALENTS: [(&str, &str); 9] = [
     (r"`peer restart[^`]*` retries the job", "run the command again"),
+    (r"\b(then|and) `peer (restart|resume)[^`]*`", "$1 run the command again"),
     (r"`peer (restart|resume)[^`]*`", "the command again"),
     (r"`peer resync[^`]*`", "the command with --restart --existing-table sync"),
     (r#"(?:set )?existing_table = "(\w+)""#, "--existing-table $1"),

@@ -120,6 +120,10 @@ impl Options {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
+    pub(super) fn has_only_comment(&self) -> bool {
+        self.0.iter().all(|(name, _)| name == "COMMENT")
+    }
+
     pub fn comment(&self) -> Option<String> {
         self.get("COMMENT").map(|comment| unescaped(comment, true))
     }

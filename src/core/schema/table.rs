@@ -423,6 +423,19 @@ impl TableDefinition {
         format!("CREATE TABLE {} {}", name.quoted(), self.body_sql(&name.schema, |_| ""))
     }
 
+    /// Returns a CREATE TEMPORARY TABLE statement; `None` unless a server checks this definition in the same way for a temporary
+    /// table as for a permanent one.
+    pub fn create_temporary_statement(&self, name: &TableName) -> Option<String> {
+        let is_plain = self.foreign_keys.is_empty() && self.partitioning.is_none() && self.options.has_only_comment();
+        is_plain.then(|| {
+            format!(
+                "CREATE TEMPORARY TABLE {} {}",
+                name.quoted(),
+                self.body_sql(&name.schema, |_| "")
+            )
+        })
+    }
+
     /// Returns the definition in the layout of `SHOW CREATE TABLE`.
     pub fn show(&self, name: &TableName) -> String {
         let mut shown = self.clone();

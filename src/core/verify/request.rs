@@ -64,6 +64,8 @@ pub enum RowsRequest {
     TableNames,
     /// Like `TableNames`, but requests the current definitions, each with its mapping.
     Definitions,
+    /// The definition and the digest of each of these tables, which are expected to be small.
+    Summaries(Vec<TableSchema>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +85,8 @@ pub struct RowsResponse {
     pub tables: Vec<TableName>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub definitions: Vec<TableSchema>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub summaries: Vec<TableSummary>,
     /// The answer to `KeyOrder`. Two servers are known to sort the key alike if their answers are equal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<String>,
@@ -95,6 +99,13 @@ pub struct RangeDigest {
     /// The last key of the range. `None` if it ends with the last row.
     pub high: Option<Key>,
     /// The digest of the range's rows; `None` if the range was skipped.
+    pub digest: Option<RowsDigest>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableSummary {
+    pub outline: TableOutline,
+    /// The digest of all rows; `None` if there are more than [`ROWS_MAX`].
     pub digest: Option<RowsDigest>,
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) ->
     refuse_circular(args).await?;
     refuse(&S::precheck(target, &args.spec).await?, Severity::Fail)?;
     let fence = S::ownership(target).inspect(&args.request.job).await;
-    if fence.map_err(Into::into)?.is_some() {
+    if fence.map_err(Into::into)?.is_some() || !args.prechecks_source {
         return Ok(());
     }
     let Ok(peer) = (args.choose_source)(&[]) else {

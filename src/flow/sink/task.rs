@@ -114,6 +114,8 @@ pub struct SinkArgs {
     pub resolve_request: Option<ResolveRequest>,
     /// Other jobs of the cluster that may conflict with this one and keep it from running.
     pub rivals: PrecedingJobs,
+    /// Whether the source is checked before the fence is taken. The source task checks it in any case, before a table is changed.
+    pub prechecks_source: bool,
     pub endpoint: Endpoint,
     pub choose_source: ChooseSource,
     /// Decides when to move the source task away from a working peer.

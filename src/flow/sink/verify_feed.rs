@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::core::apply::group::{Group, GroupTables};
@@ -41,9 +42,9 @@ pub struct VerifyFeed {
 struct State {
     started_at: Instant,
     changes: RecentChanges,
-    applied: Applied,
+    applied: watch::Sender<Applied>,
     /// The tables that lack rows or indexes; `None` until the job has its first progress.
-    uncopied: Option<BTreeSet<TableName>>,
+    uncopied: watch::Sender<Option<BTreeSet<TableName>>>,
     last_change: Option<TransactionId>,
     report: Option<ContinuousReport>,
     /// The report and start time of an operator-requested comparison that found all rows equal.
@@ -55,8 +56,8 @@ impl Default for VerifyFeed {
         let state = State {
             started_at: Instant::now(),
             changes: RecentChanges::default(),
-            applied: Applied::default(),
-            uncopied: None,
+            applied: watch::Sender::default(),
+            uncopied: watch::Sender::default(),
             last_change: None,
             report: None,
             proof: None,
@@ -70,23 +71,29 @@ impl Default for VerifyFeed {
 impl VerifyFeed {
     /// Records the transactions that the target has when the sink starts.
     pub fn set_start(&self, executed: &TransactionSet) {
-        self.state.lock().applied.executed.clone_from(executed);
+        self.state
+            .lock()
+            .applied
+            .send_modify(|applied| applied.executed.clone_from(executed));
     }
 
     /// Adds these transactions to the applied set.
     pub fn add_applied(&self, added: &TransactionSet) {
-        self.state.lock().applied.executed.union(added);
+        self.state.lock().applied.send_modify(|applied| applied.executed.union(added));
     }
 
     /// Records whether all known transactions have been applied.
     pub fn set_caught_up(&self, is_caught_up: bool) {
-        self.state.lock().applied.is_caught_up = is_caught_up;
+        self.state
+            .lock()
+            .applied
+            .send_modify(|applied| applied.is_caught_up = is_caught_up);
     }
 
-    /// Returns the sink's current position. Comparisons poll this frequently, because `SinkStatus` is not updated often enough
-    /// for them.
-    pub fn applied(&self) -> Applied {
-        self.state.lock().applied.clone()
+    /// Follows the sink's position, which `SinkStatus` does not report often enough for comparisons. The channel closes when the
+    /// sink ends.
+    pub fn applied(&self) -> watch::Receiver<Applied> {
+        self.state.lock().applied.subscribe()
     }
 
     /// Records the rows of a group that has been written.
@@ -110,32 +117,17 @@ impl VerifyFeed {
     /// Records the copy progress of all tables.
     pub fn set_copy(&self, copy: &[CopyRow]) {
         let uncopied = copy.iter().filter(|row| !row.is_complete());
-        self.state.lock().uncopied = Some(uncopied.map(|row| row.table.clone()).collect());
+        let names = uncopied.map(|row| row.table.clone()).collect();
+        self.state.lock().uncopied.send_replace(Some(names));
     }
 
     /// Records the copy progress of one table.
     pub fn copied(&self, row: &CopyRow) {
-        let Some(uncopied) = &mut self.state.lock().uncopied else {
-            return;
-        };
-        if row.is_complete() {
-            uncopied.remove(&row.table);
-        } else {
-            uncopied.insert(row.table.clone());
-        }
-    }
-
-    /// Returns the number of tables that lack rows or indexes; `None` until the job has its first progress.
-    pub fn uncopied_tables(&self) -> Option<usize> {
-        self.state.lock().uncopied.as_ref().map(BTreeSet::len)
-    }
-
-    pub fn is_copied(&self, table: &TableName) -> bool {
-        self.state
-            .lock()
-            .uncopied
-            .as_ref()
-            .is_some_and(|uncopied| !uncopied.contains(table))
+        self.state.lock().uncopied.send_if_modified(|uncopied| match uncopied {
+            Some(names) if row.is_complete() => names.remove(&row.table),
+            Some(names) => names.insert(row.table.clone()),
+            None => false,
+        });
     }
 
     /// Sets how many changed rows are compared per second. With 0, no rows are recorded.
@@ -184,28 +176,51 @@ impl VerifyFeed {
 
 /// The feeds of all sinks that run on this peer.
 #[derive(Clone, Debug, Default)]
-pub struct VerifyFeeds(Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>);
+pub struct VerifyFeeds {
+    feeds: Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>,
+    begun: Arc<Notify>,
+}
 
 impl VerifyFeeds {
     /// Creates the feed for a starting sink. The feed stays registered until its last clone is dropped.
     pub fn begin(&self, job: &JobId) -> VerifyFeed {
         let feed = VerifyFeed::default();
-        let mut feeds = self.0.lock();
+        let mut feeds = self.feeds.lock();
         feeds.retain(|_, known| known.strong_count() > 0);
         feeds.insert(job.clone(), Arc::downgrade(&feed.state));
+        self.begun.notify_waiters();
         feed
     }
 
     /// Returns the jobs whose sinks are running on this peer.
     pub fn jobs(&self) -> Vec<JobId> {
-        let feeds = self.0.lock();
+        let feeds = self.feeds.lock();
         let running = feeds.iter().filter(|(_, known)| known.strong_count() > 0);
         running.map(|(job, _)| job.clone()).collect()
     }
 
     /// Returns the feed of the job's sink; `None` if that sink is not running on this peer.
     pub fn get(&self, job: &JobId) -> Option<VerifyFeed> {
-        let state = self.0.lock().get(job)?.upgrade()?;
+        let state = self.feeds.lock().get(job)?.upgrade()?;
         Some(VerifyFeed { state })
+    }
+
+    /// Waits until the job's sink runs on this peer, has created its tables, and `is_reached` accepts the tables that still lack
+    /// rows or indexes.
+    pub async fn await_copy(&self, job: &JobId, is_reached: impl Fn(&BTreeSet<TableName>) -> bool) {
+        loop {
+            let begun = self.begun.notified();
+            let Some(mut uncopied) = self.get(job).map(|feed| feed.state.lock().uncopied.subscribe()) else {
+                begun.await;
+                continue;
+            };
+            if uncopied
+                .wait_for(|names| names.as_ref().is_some_and(&is_reached))
+                .await
+                .is_ok()
+            {
+                return;
+            }
+        }
     }
 }

@@ -194,6 +194,12 @@ impl Flavor {
         })
     }
 
+    /// Whether `information_schema` is answered from indexed tables. Otherwise a query opens every table of a schema, unless it names
+    /// one table.
+    pub(crate) fn has_data_dictionary(self) -> bool {
+        self.server.is_mysql_at_least(80_000)
+    }
+
     /// Whether `performance_schema` shows who holds row locks and metadata locks.
     pub(crate) fn has_lock_tables(self) -> bool {
         self.server.is_mysql_at_least(80_000)

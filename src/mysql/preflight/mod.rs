@@ -115,11 +115,26 @@ pub async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Ve
     Ok(findings)
 }
 
+/// Like `precheck_source`, but does not read the definitions of the tables.
+pub(crate) async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    let grants = check_source_server(session, spec, &mut findings).await?;
+    source_tables::check_selection(session, spec, &grants, &mut findings).await?;
+    Ok(findings)
+}
+
 async fn check_source_basics(
     session: &mut Session,
     spec: &JobSpec,
     findings: &mut Vec<Finding>,
 ) -> Result<(Grants, ReadableTables), Error> {
+    let grants = check_source_server(session, spec, findings).await?;
+    let tables = source_tables::check(session, spec, &grants, findings).await?;
+    findings.push(source_tables::check_locks(&tables, &grants));
+    Ok((grants, tables))
+}
+
+async fn check_source_server(session: &mut Session, spec: &JobSpec, findings: &mut Vec<Finding>) -> Result<Grants, Error> {
     findings.push(access::check_version("source", session).await?);
     let grants = Grants::read(session).await?;
     if !session.ignores_binlog() {
@@ -133,9 +148,7 @@ async fn check_source_basics(
             findings.extend(log_coverage::check(session, spec).await?);
         }
     }
-    let tables = source_tables::check(session, spec, &grants, findings).await?;
-    findings.push(source_tables::check_locks(&tables, &grants));
-    Ok((grants, tables))
+    Ok(grants)
 }
 
 async fn binlog_details(

@@ -36,10 +36,16 @@ pub(in crate::mysql) async fn on_target(
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
         let is_ours = *schema == spec.sink.meta_schema();
-        let writers = writers_in_schema(session, &tables, schema, is_ours, None)
-            .await
-            .unwrap_or_default();
-        found.extend(writers.into_iter().filter(|writer| !(is_ours && writer.job == spec.name.0)));
+        let others = if is_ours {
+            format!("CAST(job AS BINARY) <> {}", quote::text(&spec.name.0))
+        } else {
+            "TRUE".to_owned()
+        };
+        found.extend(
+            writers_in_schema(session, &tables, schema, is_ours, &others)
+                .await
+                .unwrap_or_default(),
+        );
     }
     Ok(found)
 }
@@ -53,7 +59,17 @@ pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Op
     let tables: Vec<&TableName> = tables.iter().collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
-        for writer in writers_in_schema(session, &tables, schema, true, of_source)
+        let jobs = of_source.map_or_else(
+            || "TRUE".to_owned(),
+            |uuid| {
+                let progress = quote::qualified(schema, "progress");
+                format!(
+                    "job IN (SELECT job FROM {progress} WHERE source_uuid = {})",
+                    quote::text(uuid)
+                )
+            },
+        );
+        for writer in writers_in_schema(session, &tables, schema, true, &jobs)
             .await
             .unwrap_or_default()
         {
@@ -85,22 +101,16 @@ pub(super) async fn meta_schemas(session: &mut Session) -> Result<Vec<String>, E
 }
 
 /// Returns the jobs that one meta schema records as writers of these tables; `None` if this account may not read the schema.
+/// `jobs` is an SQL condition on the column `job`.
 async fn writers_in_schema(
     session: &mut Session,
     tables: &[&TableName],
     schema: &str,
     is_ours: bool,
-    of_source: Option<&str>,
+    jobs: &str,
 ) -> Option<Vec<OverlappingTable>> {
     let quoted = quote::qualified(schema, "table_definition");
-    let sql = format!(
-        "SELECT job, schema_name, table_name, {TARGET_NAME} FROM {quoted}{}",
-        of_source.map_or_else(String::new, |uuid| format!(
-            " WHERE job IN (SELECT job FROM {} WHERE source_uuid = {})",
-            quote::qualified(schema, "progress"),
-            quote::text(uuid)
-        ))
-    );
+    let sql = format!("SELECT job, schema_name, table_name, {TARGET_NAME} FROM {quoted} WHERE {jobs}");
     let rows = session.rows::<(String, String, String, String)>(sql).await.ok()?;
     let wanted: HashSet<String> = tables.iter().map(|table| table.to_string().to_lowercase()).collect();
     let mut writers = Vec::new();

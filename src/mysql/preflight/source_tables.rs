@@ -3,7 +3,7 @@
 //!
 //! The facts about each table are sent to the target's side (`TableFacts`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
 
@@ -27,7 +27,8 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, inconclusive, refused};
 use crate::mysql::quote;
-use crate::mysql::schema::{cascades, inspect};
+use crate::mysql::schema::cascades;
+use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::mysql::session::Session;
 use crate::mysql::source::tables;
 use crate::mysql::suggested_sql::{ADD_KEY_NOTE, add_key};
@@ -50,6 +51,25 @@ pub(super) struct ReadableTables {
     pub deep_cascade: Option<TableName>,
 }
 
+/// Returns the tables that the job selects, and adds a finding for each problem with the selection.
+pub(super) async fn check_selection(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    findings: &mut Vec<Finding>,
+) -> Result<Vec<SelectedTable>, Error> {
+    match tables::chosen(session, spec).await? {
+        Ok(chosen) => {
+            findings.extend(check_unmatched_rules(session, spec, grants, &chosen).await?);
+            Ok(chosen)
+        }
+        Err(Faults(faults)) => {
+            findings.extend(faults.into_iter().map(Finding::from_fault));
+            Ok(Vec::new())
+        }
+    }
+}
+
 /// Returns the job's tables on the source. Adds a finding for each table, and for each problem with the job's table selection.
 pub(super) async fn check(
     session: &mut Session,
@@ -57,24 +77,26 @@ pub(super) async fn check(
     grants: &Grants,
     findings: &mut Vec<Finding>,
 ) -> Result<ReadableTables, Error> {
-    let chosen = match tables::chosen(session, spec).await? {
-        Ok(chosen) => chosen,
-        Err(Faults(faults)) => {
-            findings.extend(faults.into_iter().map(Finding::from_fault));
-            return Ok(ReadableTables::default());
-        }
-    };
-    findings.extend(check_unmatched_rules(session, spec, grants, &chosen).await?);
+    let chosen = check_selection(session, spec, grants, findings).await?;
     let mut tables = ReadableTables {
         chosen: chosen.iter().map(|table| table.name.clone()).collect(),
         ..ReadableTables::default()
     };
-    let mut readable = inspect::readable(session, &tables.chosen).await?;
+    let mut readable = BTreeMap::new();
     let collations = inspect::collations(session, &tables.chosen).await?;
     let schema_collations = tables::schema_collations(session).await?;
     let mut schemas = Vec::new();
     let wanted = spec.scope().selector();
-    for table in &chosen {
+    for (at, table) in chosen.iter().enumerate() {
+        // `check_table` finds a table still open on the server only if few others were opened since its definition was read.
+        if at % TABLES_PER_BATCH == 0 {
+            let names: Vec<TableName> = chosen[at..]
+                .iter()
+                .take(TABLES_PER_BATCH)
+                .map(|table| table.name.clone())
+                .collect();
+            readable = inspect::readable(session, &names).await?;
+        }
         let known = readable.remove(&table.name);
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
             // If the job no longer selects the table, a migration has just dropped or renamed it. That is not a problem, so

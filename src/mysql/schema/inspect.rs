@@ -13,7 +13,7 @@ use crate::core::redactable::Redactable;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::printed::escape_non_utf8;
 use crate::core::scope::online_tool::is_tool_trigger;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::{cascades, defaults, labels};
@@ -283,6 +283,17 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
 pub(crate) async fn with_tool_triggers<'a>(session: &mut Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
     let mut found = Vec::new();
     for some in tables.chunks(TABLES_PER_BATCH) {
+        // Planning a query for each table takes longer than finding that their schemas have no trigger.
+        if some.len() > 1 && session.flavor().has_data_dictionary() {
+            let schemas: Vec<String> = some.iter().map(|table| table.schema.clone()).unique().collect();
+            let sql = format!(
+                "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA IN ({})",
+                quote::text_list(&schemas)
+            );
+            if !session.rows::<String>(sql).await?.iter().any(|name| is_tool_trigger(name)) {
+                continue;
+            }
+        }
         // With any other condition, MySQL 5.7 and MariaDB would open every table of the schema.
         let select = |(at, table): (usize, &&TableName)| {
             format!(
@@ -388,14 +399,17 @@ fn tables_condition(names: &[TableName]) -> String {
     format!("(TABLE_SCHEMA IN ({}) AND ({}))", schemas.join(", "), conditions.join(" OR "))
 }
 
-/// Returns the columns of each table in definition order. A table is omitted if it does not exist or its definition cannot be read.
-pub async fn known_columns(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Vec<Column>>, Error> {
+/// Like `definition`, for several tables. A table is omitted if it does not exist or its definition cannot be read.
+pub async fn known_definitions(
+    session: &mut Session,
+    names: &[TableName],
+) -> Result<BTreeMap<TableName, TableDefinition>, Error> {
     session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
     let mut all = BTreeMap::new();
     for name in names {
         match read_definition(session, name).await {
             Err(error) if error.is_connection_gone() => return Err(error),
-            found => all.extend(found.map(|table| (name.clone(), Column::all(&table)))),
+            found => all.extend(found.map(|table| (name.clone(), table))),
         }
     }
     restore_session_settings(session, Ok(all)).await

@@ -37,17 +37,23 @@ use crate::flow::sink::meter::Committed;
 use crate::flow::sink::receiver::ReceivedItem;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
+use crate::mysql::schema::inspect::TABLES_PER_BATCH;
 use crate::mysql::sink::ddl::context::DdlMode;
 use crate::mysql::sink::ddl::run::{DdlRequest, DdlRun};
 use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::resync::comparer::Comparer;
+use crate::mysql::sink::rows::chunk_rows;
 use crate::mysql::sink::target::{Target, TargetEvent};
 use crate::mysql::sink::writer::commit_queue::Work;
 use crate::mysql::sink::writer::empty_transactions::EmptyTransactions;
 
 /// Interval between progress reports while the tables of a new job are being created.
 const REPORT_TABLES_INTERVAL: Duration = Duration::from_millis(500);
+/// For a chunk up to this size, a commit of its own would cost more than its rows (an estimate).
+const SMALL_CHUNK_BYTES: u64 = 32 << 10;
+/// Maximum size of the small chunks that are committed together.
+const BATCH_BYTES_MAX: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Applier<'a> {
@@ -217,7 +223,7 @@ impl<'a> Applier<'a> {
         // The futures of rare cases are boxed, here and below, to keep this future small. It is copied for each transaction.
         match item {
             Item::Txn(part) => self.transaction(part, credit, items, stop).await,
-            Item::Chunk(chunk) => Box::pin(self.chunk(chunk, credit)).await,
+            Item::Chunk(chunk) => Box::pin(self.chunk(chunk, credit, items)).await,
             other => Box::pin(self.apply_serially(other, credit, stop)).await,
         }
     }
@@ -653,7 +659,7 @@ impl<'a> Applier<'a> {
         for completed in Box::pin(self.target.completed()).await? {
             match &completed.work {
                 Work::Group(group) => self.report_group(completed.seq, group, group.changes),
-                Work::Chunk(chunk, _) => self.report_chunk(completed.seq, chunk),
+                Work::Chunks(chunks, _) => chunks.iter().for_each(|chunk| self.report_chunk(completed.seq, chunk)),
             }
             self.grant_credit();
         }
@@ -662,7 +668,7 @@ impl<'a> Applier<'a> {
 
     /// Submits a chunk for parallel execution. The chunk is applied serially instead if it completes a staging table or may not
     /// run in parallel, for example because recent chunks failed.
-    async fn chunk(&mut self, chunk: Chunk, credit: u64) -> Result<(), FlowError> {
+    async fn chunk(&mut self, chunk: Chunk, credit: u64, items: &mut ItemReceiver) -> Result<(), FlowError> {
         if !self.target.queue().has_chunks() {
             self.commit_all().await?;
         }
@@ -670,7 +676,8 @@ impl<'a> Applier<'a> {
         self.refresh_policy().await?;
         let ends_staging = chunk.is_last && self.target.committer().committed().table(chunk.table)?.state.is_staged;
         if !ends_staging && self.target.may_submit_chunk(self.empty.group()) {
-            let work = Work::Chunk(chunk, self.empty.take());
+            let chunks = self.with_following_chunks(chunk, items).await?;
+            let work = Work::Chunks(chunks, self.empty.take());
             return self.submit_work(work).await;
         }
         self.complete_all().await?;
@@ -683,6 +690,39 @@ impl<'a> Applier<'a> {
         self.report_chunk(seq.max(self.target.progress().seq), &chunk);
         self.grant_credit();
         Ok(())
+    }
+
+    /// Returns the chunk together with the small chunks that are waiting behind it, if it is small itself.
+    async fn with_following_chunks(&mut self, first: Chunk, items: &mut ItemReceiver) -> Result<Vec<Chunk>, FlowError> {
+        if !self.is_batchable(&first) {
+            return Ok(vec![first]);
+        }
+        // Further chunks arrive while the previous batch is committed. Waiting for a large chunk would idle the other connections.
+        if self.target.queue().weight() <= BATCH_BYTES_MAX {
+            self.complete_all().await?;
+        }
+        let mut bytes = chunk_rows::weight(&first);
+        let mut chunks = vec![first];
+        while chunks.len() < TABLES_PER_BATCH && bytes <= BATCH_BYTES_MAX - SMALL_CHUNK_BYTES {
+            let next = items.try_recv_if(|next| matches!(&next.item, Item::Chunk(chunk) if self.is_batchable(chunk)));
+            let Some(ReceivedItem {
+                item: Item::Chunk(chunk),
+                credit,
+            }) = next.map(SizedItem::into_item)
+            else {
+                break;
+            };
+            self.credit += credit;
+            bytes += chunk_rows::weight(&chunk);
+            chunks.push(chunk);
+        }
+        Ok(chunks)
+    }
+
+    /// Only a table's last chunk qualifies, so that a batch has no table twice.
+    fn is_batchable(&self, chunk: &Chunk) -> bool {
+        let table = self.target.progress().tables.get(chunk.table.0 as usize);
+        chunk.is_last && table.is_some_and(|table| !table.state.is_staged) && chunk_rows::weight(chunk) <= SMALL_CHUNK_BYTES
     }
 
     /// Replaces live tables with their completed staging tables. Nothing may be in flight.

@@ -31,8 +31,8 @@ pub(crate) struct NextProgress {
     /// The servers that the rows passed through before they reached the source.
     origin: Origin,
     acknowledged: Option<TransactionSet>,
-    /// The copy progress row that this commit changes, with its index; `None` if no such row changes.
-    pub copied: Option<(usize, CopyRow)>,
+    /// The copy progress rows that this commit changes, each with its index.
+    pub copied: Vec<(usize, CopyRow)>,
     /// The changes to tables, copy rows and catalog that a schema change makes.
     pub edit: Option<Box<ProgressEdit>>,
     /// The complete new progress, set when a job starts or its scope changes. `None` if the tables and copy rows are not
@@ -141,7 +141,7 @@ impl CommittedProgress {
     pub(crate) fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
         let at = self.copy_at(chunk.table)?;
         let mut next = self.next();
-        next.copied = Some((at, copied(&self.progress.copy[at], chunk)));
+        next.copied.push((at, copied(&self.progress.copy[at], chunk)));
         Ok(next)
     }
 
@@ -183,7 +183,7 @@ impl CommittedProgress {
 
     /// Records a commit that the target has confirmed. `conflicts` is the value that `statements` returned for it.
     pub(crate) fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
-        let has_other_tables = next.copied.is_some() || next.replaced.is_some() || next.edit.is_some();
+        let has_other_tables = !next.copied.is_empty() || next.replaced.is_some() || next.edit.is_some();
         if let Some(edit) = next.edit {
             edit.apply(&mut self.progress);
         }
@@ -195,7 +195,7 @@ impl CommittedProgress {
                 (self.progress.position, self.progress.acknowledged) = (next.position, next.acknowledged);
             }
         }
-        if let Some((at, row)) = next.copied {
+        for (at, row) in next.copied {
             self.progress.copy[at] = row;
         }
         if has_other_tables {
@@ -287,7 +287,7 @@ impl CommittedProgress {
             .as_ref()
             .and_then(|after| after.scope.as_ref().filter(|_| after.scope != self.progress.scope));
         statements.extend(scope.map(|scope| progress_store::json_statement(meta, job, "scope", scope)));
-        if let Some((at, row)) = &next.copied {
+        for (at, row) in &next.copied {
             statements.push(progress_store::copy_statement(meta, job, *at, row));
         }
         if next.acknowledged != self.progress.acknowledged {

@@ -304,7 +304,7 @@ impl<'a> TableManager<'a> {
             row.old_rows = ExistingRowsAction::Compared;
         }
         let is_compared = row.is_compared();
-        next.copied = Some((at, row));
+        next.copied.push((at, row));
         if is_compared {
             return self.committer.commit(&[], next, 0).await;
         }

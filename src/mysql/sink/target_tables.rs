@@ -18,7 +18,7 @@ use crate::core::row::change::{Change, Row};
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::item::TxnPart;
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::schema::inspect::{self, TABLES_PER_BATCH, UniqueIndexNames};
@@ -362,12 +362,12 @@ impl TargetTables {
             .iter()
             .filter_map(|id| Some(self.get(*id).ok()?.sql.name().clone()))
             .collect();
-        let columns = inspect::known_columns(owner.control(), &names).await?;
+        let definitions = inspect::known_definitions(owner.control(), &names).await?;
         let migrating = inspect::with_tool_triggers(owner.control(), &names.iter().collect::<Vec<_>>()).await?;
         for id in ids {
             if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
-                let found = columns.get(table.sql.name()).map_or(&[][..], Vec::as_slice);
-                let events = RowEvents::for_columns(&table.sql, found);
+                let found = definitions.get(table.sql.name()).map(Column::all).unwrap_or_default();
+                let events = RowEvents::for_columns(&table.sql, &found);
                 table.events = events.filter(|_| !migrating.contains(&table.sql.name())).map(Arc::new);
             }
         }

@@ -1,11 +1,12 @@
 //! Checks the source of a job and lists its tables, on a peer that may run the source task.
 //!
 //! The sink's peer requests the check before it takes the target over (`flow::sink::prerequisites`), and the source task repeats
-//! it when it starts. The checks are in `mysql::preflight`; this module only acts on their results.
+//! the checks of the server when it starts. The checks are in `mysql::preflight`; this module only acts on their results.
 
 use crate::core::check::finding::Severity;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::check::table_plan::{TablePlan, TablesPlan};
+use crate::core::disposition::Disposition;
 use crate::core::fault::Faults;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::table::schema::TableName;
@@ -21,11 +22,11 @@ use crate::mysql::{credentials, preflight};
 /// Connects to the source of a job that has no progress yet, and checks it. Runs on a peer that may run the source task.
 ///
 /// # Errors
-/// Same as `source`, or the database is unreachable from this peer.
+/// Same as `require_source`, or the database is unreachable from this peer.
 pub(crate) async fn precheck_source(spec: &JobSpec) -> Result<(), FlowError> {
     credentials::permit(spec, Task::Source)?;
     let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
-    let examined = source(&mut session, spec).await;
+    let examined = require_source(&mut session, spec).await;
     session.close().await;
     examined
 }
@@ -70,6 +71,25 @@ pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
 ///
 /// # Errors
 /// `Refused` with all faults.
-pub(crate) async fn source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
+async fn require_source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
     refuse(&preflight::precheck_source(session, spec).await?, Severity::Fail)
+}
+
+/// Like `require_source`, for a task that goes on to read the definitions of the tables, which shows whether they are suitable.
+pub(crate) async fn require_source_server(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
+    match refuse(&preflight::precheck_source_server(session, spec).await?, Severity::Fail) {
+        Ok(()) => Ok(()),
+        Err(error) => Err(with_all_faults(error, session, spec).await),
+    }
+}
+
+/// Replaces the first error of a new job with all faults of its source, if the checks find any.
+pub(crate) async fn with_all_faults(error: FlowError, session: &mut Session, spec: &JobSpec) -> FlowError {
+    if error.disposition() != Disposition::Fatal && !error.code().is_fixable_on_server() {
+        return error;
+    }
+    match require_source(session, spec).await {
+        Err(refused @ FlowError::Refused(_)) => refused,
+        _ => error,
+    }
 }

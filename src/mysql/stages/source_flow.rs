@@ -290,12 +290,16 @@ impl SourceStages<'_> {
             effect.is_none_or(|effect| effect == ScopeEffect::Stays)
         };
         if is_fresh {
-            prerequisites::source(&mut session, &self.spec).await?;
+            prerequisites::require_source_server(&mut session, &self.spec).await?;
         } else {
             log_coverage::require(&mut session, &updated).await?;
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
-        let Some(mut start) = self.start_or_restart(&mut session, progress).await? else {
+        let start = match self.start_or_restart(&mut session, progress).await {
+            Err(error) if is_fresh => return Err(prerequisites::with_all_faults(error, &mut session, &self.spec).await),
+            start => start?,
+        };
+        let Some(mut start) = start else {
             session.close().await;
             return std::future::pending().await;
         };

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use futures_util::future::{self, BoxFuture, FutureExt};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use itertools::Itertools;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
@@ -46,6 +47,8 @@ const RANGES_PER_BATCH: u64 = 16;
 const CONCURRENT_REQUESTS: usize = 4;
 /// Tables that `peer copy` compares at once. Other comparisons take one at a time, because the servers are in use.
 const CONCURRENT_TABLES: usize = 4;
+/// Small tables that are compared with one request.
+const TABLES_PER_SUMMARY: usize = 32;
 /// Rows per small part when a differing range is divided.
 const PART_ROWS: u64 = 250;
 /// Number of rows per intermediate part. A differing range is first divided into parts of this size. Only a few parts at a time
@@ -57,7 +60,6 @@ const GROWTH_MAX: u64 = 4;
 const RECHECKS_MAX: u32 = 15;
 /// Pause between rechecks, long enough for a busy row to change again.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
-const APPLIED_INTERVAL: Duration = Duration::from_millis(10);
 /// Threshold for the time that the target takes to catch up with the source (an estimate). If catching up is slower, all
 /// differing ranges are compared after a single wait. If it is faster, only a few ranges are compared after each wait.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
@@ -90,15 +92,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 pub(crate) type QuerySource =
     Arc<dyn Fn(Arc<TableSchema>, RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> + Send + Sync>;
 
-/// Returns which transactions of the source are applied; `None` if the job does not run on this peer.
-pub(crate) type GetApplied = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
+/// Returns a channel with the transactions of the source that are applied; `None` if the job does not run on this peer.
+pub(crate) type GetApplied = Arc<dyn Fn() -> Option<watch::Receiver<Applied>> + Send + Sync>;
 
 /// Returns whether the job has started to copy a table again since the comparison began. The two sides need not be equal during
 /// that copy.
 pub(crate) type IsRecopied = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
-/// Returns whether the comparison must wait for a table's copy.
-pub(crate) type AwaitsCopy = Arc<dyn Fn(&TableName) -> bool + Send + Sync>;
+/// Waits until a table is copied.
+pub(crate) type AwaitCopy = Arc<dyn Fn(TableName) -> BoxFuture<'static, ()> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct VerifyArgs {
@@ -110,7 +112,9 @@ pub(crate) struct VerifyArgs {
     pub applied: GetApplied,
     pub is_copied_again: IsRecopied,
     /// `None` unless the comparison runs during the copy.
-    pub awaits_copy: Option<AwaitsCopy>,
+    pub await_copy: Option<AwaitCopy>,
+    /// The indexes of the tables that are first compared in batches, because they are expected to be small.
+    pub small_tables: Vec<usize>,
     /// The results so far, and the position at which to resume.
     pub report: watch::Sender<VerifyReport>,
 }
@@ -120,9 +124,64 @@ pub(crate) struct VerifyArgs {
 /// # Errors
 /// A database or the source's peer does not respond, or the job has ended. The report shows how far the comparison got.
 pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
-    let at_once = if args.awaits_copy.is_some() { CONCURRENT_TABLES } else { 1 };
-    let tables = stream::iter(0..args.tables.len()).map(Ok);
-    tables.try_for_each_concurrent(at_once, |at| compare_table(&args, at)).await
+    let at_once = if args.report.borrow().order.copy_run.is_some() {
+        CONCURRENT_TABLES
+    } else {
+        1
+    };
+    let batches = args.small_tables.chunks(TABLES_PER_SUMMARY).map(<[usize]>::to_vec);
+    let others = (0..args.tables.len()).filter(|at| args.small_tables.binary_search(at).is_err());
+    // Keep the order in which the tables are copied.
+    let batches: Vec<Vec<usize>> = batches.chain(others.map(|at| vec![at])).sorted().collect();
+    let batches = stream::iter(batches).map(Ok);
+    batches
+        .try_for_each_concurrent(at_once, |batch| compare_batch(&args, batch))
+        .await
+}
+
+async fn compare_batch(args: &VerifyArgs, batch: Vec<usize>) -> Result<(), FlowError> {
+    if batch.len() > 1 {
+        confirm_equal(args, &batch).await;
+    }
+    for at in batch {
+        compare_table(args, at).await?;
+    }
+    Ok(())
+}
+
+/// Marks the tables as done whose definitions and whole digests are equal, with one request to each side. Every other table is left
+/// to `compare_table`, which also meets any error again.
+async fn confirm_equal(args: &VerifyArgs, batch: &[usize]) {
+    let tables: Vec<TableSchema> = batch.iter().map(|at| TableSchema::clone(&args.tables[*at])).collect();
+    let on_target: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+    let source = (args.query_source)(args.tables[batch[0]].clone(), RowsRequest::Summaries(tables));
+    let target = async {
+        if let Some(await_copy) = &args.await_copy {
+            future::join_all(batch.iter().map(|at| await_copy(args.tables[*at].name.clone()))).await;
+        }
+        args.digesters.summarize(&args.target, &on_target).await
+    };
+    let (Ok(source), Ok(target)) = tokio::join!(source, target) else {
+        return;
+    };
+    for ((at, source), target) in batch.iter().zip(source.summaries).zip(target) {
+        let table = &args.tables[*at];
+        let Some(digest) = source.digest.filter(|digest| Some(digest) == target.digest.as_ref()) else {
+            continue;
+        };
+        let are_readable = source.outline.definition.is_some() && target.outline.definition.is_some();
+        let found = outline::compare(table, &source.outline, &target.outline);
+        if !are_readable || !found.differences.is_empty() || !outline::unapplied_changes(table, &source.outline).is_empty() {
+            continue;
+        }
+        args.report.send_modify(|report| {
+            report.set_definition(*at, found);
+            let result = &mut report.tables[*at];
+            result.rows = digest.rows;
+            result.cursor = None;
+            result.is_done = true;
+        });
+    }
 }
 
 async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
@@ -168,11 +227,13 @@ async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
 /// Waits for the table's copy, and returns the source's first ranges, which are digested meanwhile.
 async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<TableSchema>) -> Vec<RowsResponse> {
     let mut answers = Vec::new();
+    let Some(await_copy) = &args.await_copy else { return answers };
+    let mut copied = await_copy(table.name.clone());
     let mut next = Some(None);
-    while args.awaits_copy.as_ref().is_some_and(|awaits| awaits(&table.name)) {
+    while (&mut copied).now_or_never().is_none() {
         let Some(low) = next.take() else {
-            sleep(APPLIED_INTERVAL).await;
-            continue;
+            copied.await;
+            break;
         };
         let question = RowsRequest::Ranges {
             low,
@@ -421,7 +482,7 @@ impl<'a> TableComparison<'a> {
             }
             let mut found = outline::compare(&self.table, &source, &target);
             let unapplied = outline::unapplied_changes(&self.table, &source);
-            if !unapplied.is_empty() && (self.args.applied)().is_some_and(|applied| applied.is_final) {
+            if !unapplied.is_empty() && (self.args.applied)().is_some_and(|applied| applied.borrow().is_final) {
                 found.differences.extend(unapplied);
                 self.args.report.send_modify(|report| report.set_definition(self.at, found));
                 return Ok(false);
@@ -710,11 +771,12 @@ pub(crate) async fn await_applied(applied_now: &GetApplied, executed: &Transacti
     let mut missing = TransactionSet::default();
     let mut since = Instant::now();
     loop {
-        let Some(applied) = applied_now() else {
+        let Some(mut changes) = applied_now() else {
             return Err(FlowError::Ended(
                 "both sides were being compared, because the job no longer runs on this peer",
             ));
         };
+        let applied = changes.borrow_and_update().clone();
         let executed = executed.comparable_with(&applied.executed).ok_or(FlowError::Ended(
             "both sides were being compared, because the source account cannot read the binary log position",
         ))?;
@@ -728,6 +790,12 @@ pub(crate) async fn await_applied(applied_now: &GetApplied, executed: &Transacti
         if began.elapsed() >= APPLIED_TIMEOUT {
             return Err(FlowError::Silent { limit: APPLIED_TIMEOUT });
         }
-        sleep(APPLIED_INTERVAL).await;
+        let limit = if applied.is_caught_up {
+            since + PREPARED_AFTER
+        } else {
+            began + APPLIED_TIMEOUT
+        };
+        // The next round handles both a timeout and a sink that has ended.
+        drop(timeout_at(limit, changes.changed()).await);
     }
 }

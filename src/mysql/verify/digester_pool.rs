@@ -12,9 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
-use crate::core::verify::request::{RowsRequest, RowsResponse};
+use crate::core::verify::outline::TableOutline;
+use crate::core::verify::request::{RowsRequest, RowsResponse, TableSummary};
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
+use crate::mysql::schema::inspect;
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;
 use crate::mysql::verify::row_digest::RowDigester;
@@ -55,6 +57,16 @@ pub(crate) struct PooledDigester {
 }
 
 impl PooledDigester {
+    fn new(spec: &DatabaseSpec, mut reader: ChunkReader, table: &TableSchema) -> Result<Self, Error> {
+        if !reader.session().allowed_schemas().allows(&table.name.schema) {
+            return Err(credentials::forbidden_schema(spec, &table.name.schema));
+        }
+        Ok(Self {
+            spec: spec.clone(),
+            digester: RowDigester::new(reader, table.clone()),
+        })
+    }
+
     pub(crate) fn digester(&mut self) -> &mut RowDigester {
         &mut self.digester
     }
@@ -71,11 +83,44 @@ impl DigesterPool {
         table: &TableSchema,
         rows: &RowsRequest,
     ) -> Result<RowsResponse, Error> {
+        if let RowsRequest::Summaries(tables) = rows {
+            return Ok(RowsResponse {
+                summaries: self.summarize(spec, tables).await?,
+                ..RowsResponse::default()
+            });
+        }
         let mut lent = self.acquire(spec, table).await?;
         let mut answer = lent.digester.answer(rows).await?;
         answer.executed = positions::executed_in_every_form(lent.digester.session()).await?;
         self.release(lent);
         Ok(answer)
+    }
+
+    /// Returns a summary of each table, in the order of `tables`.
+    ///
+    /// # Errors
+    /// Same as [`RowDigester::answer`].
+    pub(crate) async fn summarize(&self, spec: &DatabaseSpec, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
+        let Some(first) = tables.first() else { return Ok(Vec::new()) };
+        let mut lent = self.acquire(spec, first).await?;
+        let mut digests = Vec::new();
+        for table in tables {
+            lent = PooledDigester::new(spec, lent.digester.into_reader(), table)?;
+            digests.push(lent.digester.small_table().await?);
+        }
+        let session = lent.digester.session();
+        let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
+        let definitions = inspect::known_definitions(session, &names).await?;
+        let server = session.flavor().server();
+        self.release(lent);
+        let summary = |(name, digest)| TableSummary {
+            outline: TableOutline {
+                definition: definitions.get(name).cloned(),
+                server,
+            },
+            digest,
+        };
+        Ok(names.iter().zip(digests).map(summary).collect())
     }
 
     /// Borrows a connection for several requests about one table. Return it with `release`.
@@ -91,17 +136,11 @@ impl DigesterPool {
             // The server closed the connection while it was idle.
             idle = None;
         }
-        let mut reader = match idle {
+        let reader = match idle {
             Some(known) => known.reader,
             None => ChunkReader::open(spec).await?,
         };
-        if !reader.session().allowed_schemas().allows(&table.name.schema) {
-            return Err(credentials::forbidden_schema(spec, &table.name.schema));
-        }
-        Ok(PooledDigester {
-            spec: spec.clone(),
-            digester: RowDigester::new(reader, table.clone()),
-        })
+        PooledDigester::new(spec, reader, table)
     }
 
     /// Returns a connection to the pool, or closes it if the pool is full. Do not call this after an error, because a reply may

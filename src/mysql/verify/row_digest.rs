@@ -107,7 +107,7 @@ impl RowDigester {
                 });
             }
             RowsRequest::KeyOrder => answer.key_order = self.key_order().await?,
-            RowsRequest::TableNames | RowsRequest::Definitions => {}
+            RowsRequest::TableNames | RowsRequest::Definitions | RowsRequest::Summaries(_) => {}
         }
         Ok(answer)
     }
@@ -188,6 +188,23 @@ impl RowDigester {
             key_range_of(&self.table, low, high)?,
             filter_sql(&self.table)?
         );
+        self.read_digest(sql).await
+    }
+
+    /// Returns the digest of all rows; `None` if there are more than `ROWS_MAX`.
+    pub(super) async fn small_table(&mut self) -> Result<Option<RowsDigest>, Error> {
+        let sql = format!(
+            "COUNT(*), {} FROM (SELECT {} AS digest FROM {} WHERE {} LIMIT {}) digests",
+            sum_of("digest"),
+            self.digest,
+            self.from(),
+            filter_sql(&self.table)?,
+            ROWS_MAX + 1
+        );
+        Ok(Some(self.read_digest(sql).await?).filter(|digest| digest.rows <= ROWS_MAX as u64))
+    }
+
+    async fn read_digest(&mut self, sql: String) -> Result<RowsDigest, Error> {
         let row = self.read(sql).await?.into_iter().next();
         let (rows, digest): (u64, Option<String>) = row.map(mysql_async::from_row).unwrap_or_default();
         Ok(RowsDigest {

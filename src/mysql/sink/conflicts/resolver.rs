@@ -335,7 +335,7 @@ impl<'a> ConflictResolver<'a> {
         let mut row = progress.get().copy[at].clone();
         advance(&mut row);
         let mut next = progress.next();
-        next.copied = Some((at, row));
+        next.copied.push((at, row));
         if changes.is_empty() {
             return self.committer.commit(&[], next, 0).await;
         }

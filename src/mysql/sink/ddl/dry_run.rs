@@ -10,7 +10,7 @@
 //! and replicas create and drop the same empty tables. The creation of the schema is always logged, because the logged statements
 //! of another trial may need the schema on replicas too.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -153,10 +153,29 @@ impl<'a> Scratch<'a> {
             }
         }
         let moved = self.moved(table, places);
+        if !places.is_parent(&table.name) && self.accepts_as_temporary(&moved).await {
+            return Ok(());
+        }
         create::create_table(self.session, &moved, &self.tables).await?;
         self.made.push(moved.name.table.clone());
         self.tables.push(moved);
         Ok(())
+    }
+
+    /// A temporary table is much faster to create and drop. A refusal proves nothing, because it needs another privilege and lacks some
+    /// features.
+    async fn accepts_as_temporary(&mut self, table: &TableSchema) -> bool {
+        let definition = create::translated(table, self.session.flavor().server());
+        let Some(sql) = definition.create_temporary_statement(&table.name) else {
+            return false;
+        };
+        let tables: Vec<&TableName> = definition.references().chain([&table.name]).collect();
+        ddl_session::statement(self.session, &sql, &tables).await.is_ok()
+            && self
+                .session
+                .execute(format!("DROP TEMPORARY TABLE {}", quote::table(&table.name)))
+                .await
+                .is_ok()
     }
 
     /// Creates an empty copy of an existing parent table on the target, so that foreign keys can be tested without touching the
@@ -261,20 +280,30 @@ impl<'a> Scratch<'a> {
 struct TableGroups<'a> {
     by_name: HashMap<&'a TableName, usize>,
     first: Vec<usize>,
+    /// The tables that are tried on behalf of a foreign key's parent.
+    parents: HashSet<usize>,
 }
 
 impl<'a> TableGroups<'a> {
     fn new(tables: &'a [TableSchema]) -> Self {
         let mut known: HashMap<String, usize> = HashMap::new();
         let body = |table: &TableSchema| String::from(TableDefinition::clone(&table.definition));
-        Self {
+        let mut groups = Self {
+            parents: HashSet::new(),
             first: tables
                 .iter()
                 .enumerate()
                 .map(|(at, table)| *known.entry(body(table)).or_insert(at))
                 .collect(),
             by_name: tables.iter().enumerate().map(|(at, table)| (&table.name, at)).collect(),
-        }
+        };
+        let parents = tables.iter().flat_map(|table| table.definition.parents());
+        groups.parents = parents.filter_map(|parent| groups.find(parent)).collect();
+        groups
+    }
+
+    fn is_parent(&self, name: &TableName) -> bool {
+        self.find(name).is_some_and(|at| self.parents.contains(&at))
     }
 
     /// Returns the index of the table that is tried on behalf of `name`; `None` if the job does not create that table.

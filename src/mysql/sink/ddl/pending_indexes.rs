@@ -89,7 +89,7 @@ impl IndexBuild {
             ..copy[at].clone()
         };
         let mut next = committer.committed().next();
-        next.copied = Some((at, row.clone()));
+        next.copied.push((at, row.clone()));
         committer.commit(&[], next, 0).await?;
         info!(table = %row.table, "indexes built");
         Ok(Some(row))
@@ -205,7 +205,7 @@ pub(crate) async fn relax_unique_keys(id: SchemaId, keys: &[Index], committer: &
         lacks_indexes: true,
         ..progress.get().copy[at].clone()
     };
-    next.copied = Some((at, row));
+    next.copied.push((at, row));
     committer.commit(&[], next, 0).await?;
     info!(%table, "stale rows have duplicate unique values, so the unique keys are not enforced until the resynchronization ends");
     let mut session = committer.owner().connect_for_schema_change().await?;

@@ -191,7 +191,7 @@ pub(crate) async fn clear_tables(
             _ => break,
         };
         let mut next = committer.committed().next();
-        next.copied = Some((
+        next.copied.push((
             *at,
             CopyRow {
                 old_rows: ExistingRowsAction::None,

@@ -222,7 +222,8 @@ impl ApplySession {
         inside: &[String],
         progress: &str,
     ) -> Result<(), GroupFailure> {
-        let bytes: usize = statements.iter().map(|statement| statement.sql.len()).sum();
+        let texts = statements.iter().map(|statement| &statement.sql).chain(inside);
+        let bytes: usize = texts.map(String::len).sum();
         let is_small = bytes <= self.limits().bytes / 2 && statements.len() <= PACKET_STATEMENTS_MAX;
         let outcome = if is_small && !statements.iter().any(needs_own_packet) {
             let outcome = self.commit_in_one_packet(statements, inside, progress).await;
@@ -352,10 +353,17 @@ impl ApplySession {
         Ok(())
     }
 
-    /// Commits the open transaction: `inside`, `progress` and COMMIT in one packet.
+    /// Commits the open transaction: `inside`, `progress` and COMMIT, in one packet if they fit.
     pub async fn commit_open(&mut self, inside: &[String], progress: &str) -> Result<(), GroupFailure> {
         let mut packet = Packet::default();
-        for statement in inside {
+        let mut sent = 0;
+        for (at, statement) in inside.iter().enumerate() {
+            if !packet.is_empty() && packet.bytes() + statement.len() > self.limits().bytes {
+                let full = std::mem::take(&mut packet);
+                let outcome = full.run(&mut self.session, "the job's own records", COMMIT_TIMEOUT).await;
+                outcome.map_err(|failed| GroupFailure::Other(failed.error))?;
+                sent = at;
+            }
             packet.push(statement);
         }
         packet.push(progress);
@@ -365,7 +373,7 @@ impl ApplySession {
             .await
             .map(drop)
             .map_err(|failed| {
-                if failed.statement == inside.len() {
+                if sent + failed.statement == inside.len() {
                     GroupFailure::Commit(failed.error)
                 } else {
                     GroupFailure::Other(failed.error)

@@ -3,15 +3,21 @@
 //!
 //! Used by `commit_queue`. This module is stateless and never commits.
 
+use std::collections::HashMap;
+
+use crate::core::row::change::Row;
 use crate::core::stream::item::Chunk;
+use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::mysql::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
-use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable};
+use crate::mysql::sink::target_tables::TargetTable;
 
 /// Maximum number of rows whose SQL statements are held in memory at once.
 const PIECE_ROWS: usize = 4 * STATEMENT_ROWS_MAX;
+/// Even one row is sent as a row event if possible, because SQL rejects invalid strings that an older source may have stored.
+const EVENT_ROWS_MIN: usize = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoadOutcome {
@@ -53,6 +59,34 @@ pub(crate) async fn write(
     Ok(load_outcome)
 }
 
+/// Like `write`, for small chunks. Their statements share packets, and LOAD DATA is not used, because its failure would roll back
+/// the other chunks.
+pub(crate) async fn write_batch(
+    session: &mut ApplySession,
+    tables: &HashMap<SchemaId, TargetTable>,
+    chunks: &[Chunk],
+    mark: Option<&str>,
+) -> Result<LoadOutcome, GroupFailure> {
+    let has_events = tables
+        .values()
+        .any(|table| table.needs_row_events() || table.prefers_row_events());
+    if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
+        return Err(GroupFailure::NEEDS_REPLAY);
+    }
+    let mut statements = Vec::new();
+    for chunk in chunks {
+        let inserts = tables[&chunk.table].insert(chunk.table, &chunk.rows, EVENT_ROWS_MIN, session.limits());
+        statements.extend(inserts.map_err(GroupFailure::Other)?);
+    }
+    session.execute_marked(mark, &statements).await?;
+    Ok(LoadOutcome::Fine)
+}
+
+/// Returns the approximate bytes of memory that a chunk holds.
+pub(crate) fn weight(chunk: &Chunk) -> u64 {
+    chunk.rows.iter().map(Row::memory_bytes).sum()
+}
+
 /// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
 /// failing.
 async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
@@ -84,7 +118,7 @@ async fn insert(session: &mut ApplySession, table: &TargetTable, chunk: &Chunk) 
     // Work in pieces, because the SQL for a whole chunk is several times the size of its rows.
     for rows in chunk.rows.chunks(PIECE_ROWS) {
         let statements = table
-            .insert(chunk.table, rows, GROUP_ROWS_MIN, limits)
+            .insert(chunk.table, rows, EVENT_ROWS_MIN, limits)
             .map_err(GroupFailure::Other)?;
         session.execute(&statements).await?;
     }

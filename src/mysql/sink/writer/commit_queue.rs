@@ -25,7 +25,6 @@ use crate::core::apply::net_effect::TableEffect;
 use crate::core::apply::writer_limit::{ConnectionRefusals, WriterLimit};
 use crate::core::ids::Seq;
 use crate::core::job::spec::{ApplySpec, ThreadLimit};
-use crate::core::row::change::Row;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::SchemaId;
@@ -58,8 +57,8 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 pub enum Work {
     /// Whole transactions of the source.
     Group(Group),
-    /// A chunk of the copy, and the empty transactions that preceded it.
-    Chunk(Chunk, Option<Group>),
+    /// One chunk of the copy or several small ones of different tables, and the empty transactions that preceded them.
+    Chunks(Vec<Chunk>, Option<Group>),
 }
 
 impl Work {
@@ -67,7 +66,7 @@ impl Work {
     fn weight(&self) -> u64 {
         match self {
             Self::Group(group) => group.weight(),
-            Self::Chunk(chunk, _) => chunk.rows.iter().map(Row::memory_bytes).sum(),
+            Self::Chunks(chunks, _) => chunks.iter().map(chunk_rows::weight).sum(),
         }
     }
 }
@@ -190,7 +189,7 @@ impl CommitQueue {
     }
 
     pub(crate) fn has_chunks(&self) -> bool {
-        self.newest().is_some_and(|ticket| ticket.next.copied.is_some())
+        self.newest().is_some_and(|ticket| !ticket.next.copied.is_empty())
     }
 
     /// Returns the most recently submitted transaction in flight, which would be the predecessor of the next one.
@@ -199,9 +198,13 @@ impl CommitQueue {
         in_flight.or_else(|| self.ended.as_ref().map(|(ticket, _)| ticket))
     }
 
+    /// Returns the approximate bytes of memory that the work in flight holds.
+    pub(crate) fn weight(&self) -> u64 {
+        self.in_flight.iter().map(|in_flight| in_flight.ticket.weight).sum()
+    }
+
     pub fn has_room(&self) -> bool {
-        let weight: u64 = self.in_flight.iter().map(|in_flight| in_flight.ticket.weight).sum();
-        self.in_flight.len() < self.concurrency.limit() && weight < self.weight_max
+        self.in_flight.len() < self.concurrency.limit() && self.weight() < self.weight_max
     }
 
     pub(crate) fn groups_are_serial(&self) -> bool {
@@ -242,12 +245,14 @@ impl CommitQueue {
                 (schedule, writes) = dependencies::schedule(&group.tables, writer.tables.folding(), &in_flight)
                     .map_err(|error| Error::bad_row("a table of a group", error))?;
             }
-            Work::Chunk(chunk, before) => {
+            Work::Chunks(chunks, before) => {
                 if let Some(before) = before {
                     next.add(before);
                     commit_us = before.commit_us;
                 }
-                next.copied = Some(self.copy_row(chunk, writer.committer.committed())?);
+                for chunk in chunks {
+                    next.copied.push(self.copy_row(chunk, writer.committer.committed())?);
+                }
             }
         }
         let (committed, is_committed) = watch::channel(false);
@@ -312,7 +317,7 @@ impl CommitQueue {
         let at = progress.copy_at(chunk.table)?;
         let ended = self.ended.iter().map(|(ticket, _)| ticket);
         let ahead = ended.chain(self.in_flight.iter().map(|in_flight| &in_flight.ticket));
-        let mut copied_ahead = ahead.filter_map(|ticket| ticket.next.copied.as_ref()).rev();
+        let mut copied_ahead = ahead.flat_map(|ticket| &ticket.next.copied).rev();
         let before = copied_ahead.find(|(other, _)| *other == at).map(|(_, row)| row);
         let before = before.unwrap_or_else(|| &progress.get().copy[at]);
         Ok((at, copied(before, chunk)))
@@ -347,8 +352,8 @@ impl CommitQueue {
         self.release(session);
         match &work {
             Work::Group(_) => self.groups.failures = 0,
-            Work::Chunk(chunk, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunk.table),
-            Work::Chunk(..) => {}
+            Work::Chunks(chunks, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunks[0].table),
+            Work::Chunks(..) => {}
         }
         let seq = writer.committer.confirm(ticket.next);
         let completion = Completion {
@@ -366,7 +371,7 @@ impl CommitQueue {
         self.concurrency.reduce_to(self.concurrency.limit() / 2);
         match &work {
             Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, SERIAL_GROUPS),
-            Work::Chunk(..) => self.chunks.failed(1, SERIAL_CHUNKS),
+            Work::Chunks(..) => self.chunks.failed(1, SERIAL_CHUNKS),
         }
         let mut all = vec![work];
         while let Some(InFlight { task, .. }) = self.in_flight.pop_front() {
@@ -380,14 +385,17 @@ impl CommitQueue {
         for work in all {
             let seq = match &work {
                 Work::Group(group) => writer.apply_group(group).await?,
-                Work::Chunk(chunk, before) => {
+                Work::Chunks(chunks, before) => {
                     // Commit the empty transactions before the chunk. A transaction may be empty only because the rows it changed
                     // had not been copied yet. If it were resent after the chunk had been committed, its changes would be applied
                     // twice.
                     if let Some(before) = before {
                         writer.apply_group(before).await?;
                     }
-                    writer.apply_chunk(chunk).await?
+                    for chunk in chunks {
+                        writer.apply_chunk(chunk).await?;
+                    }
+                    writer.committer.committed().get().seq
                 }
             };
             completed.push(CompletedWork { seq, work });
@@ -441,7 +449,7 @@ fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, Tar
     let entry = |id| Ok((id, tables.get(id)?.clone()));
     match work {
         Work::Group(group) => group.tables.iter().map(|effect| entry(effect.table)).collect(),
-        Work::Chunk(chunk, _) => Ok([entry(chunk.table)?].into()),
+        Work::Chunks(chunks, _) => chunks.iter().map(|chunk| entry(chunk.table)).collect(),
     }
 }
 
@@ -483,7 +491,10 @@ impl QueuedTransaction {
                 let statements = self.statements(session, early).map_err(GroupFailure::Other)?;
                 session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
             }
-            Work::Chunk(chunk, _) => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
+            Work::Chunks(chunks, _) => match chunks.as_slice() {
+                [chunk] => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
+                small => chunk_rows::write_batch(session, &self.tables, small, mark).await,
+            },
         };
         let load_outcome = session.rollback_on_error(executed).await?;
         let late = self.statements(session, late).map_err(GroupFailure::Other);
