@@ -61,8 +61,7 @@ impl<'a> ServerPair<'a> {
         Ok(definition_result(is_same))
     }
 
-    /// # Errors
-    /// An item has failed.
+    /// Refuses the switch if an item has failed, and names all such items.
     pub(super) fn require_verified(&self, inventory: &Inventory) -> Result<(), Fault> {
         let failed = inventory.with_outcome(ItemOutcome::Failed).next();
         let Some(first) = failed else { return Ok(()) };
@@ -150,8 +149,8 @@ impl<'a> ServerPair<'a> {
                     "correct the trigger on the source, or drop it there and create it on the target after the switch".into()
                 }
                 _ => format!(
-                    "correct the object on the source. Alternatively, create it on the target manually, an account with its grants, \
-                     and add --exclude '{}'",
+                    "correct the object on the source. Alternatively, create it on the target manually, and add --exclude '{}'. If \
+                     it is an account, also create its grants",
                     ItemName::from(object).pattern()
                 )
                 .into(),
@@ -165,8 +164,7 @@ impl<'a> ServerPair<'a> {
         })
     }
 
-    /// # Errors
-    /// The stored programs of a server are no longer those that were copied and compared.
+    /// Refuses the switch if the stored programs of a server are no longer those that were copied and compared.
     pub(super) async fn require_same_programs(&mut self, cutover: &Cutover) -> Result<(), Fault> {
         if !cutover.options.objects {
             return Ok(());
@@ -184,7 +182,8 @@ impl<'a> ServerPair<'a> {
             &self.spec.name,
             format!("a view, routine, trigger or event has changed on the {side} since the switch began"),
             "no deployment during a switch, and no event that is enabled, disabled or runs for the last time",
-            "make the same change on the other server if necessary, and run the switch again; if an application keeps changing some objects, leave them out with --exclude",
+            "make the same change on the other server if necessary, and run the switch again; if an application keeps \
+             changing some objects, leave them out with --exclude",
         ))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Each side is checked by a peer that can reach it. Checks that need both sides run on the target's side, with the facts
 //! collected from the source. Nothing is changed. A check is skipped if an earlier finding makes it impossible. `precheck_source`
-//! is the part that a source task repeats when it starts.
+//! is the part that runs before a new job takes its fence, and `precheck_source_server` the part that its source task repeats.
 
 pub(super) mod access;
 pub(super) mod log_coverage;

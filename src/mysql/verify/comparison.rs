@@ -149,8 +149,8 @@ async fn compare_batch(args: &VerifyArgs, batch: Vec<usize>) -> Result<(), FlowE
     Ok(())
 }
 
-/// Marks the tables as done whose definitions and whole digests are equal, with one request to each side. Every other table is left
-/// to `compare_table`, which also meets any error again.
+/// Compares the tables with one request to each side, and marks those as done that have equal definitions and digests. An error is
+/// ignored here, because `compare_table` then compares the remaining tables and reports it.
 async fn confirm_equal(args: &VerifyArgs, batch: &[usize]) {
     let tables: Vec<TableSchema> = batch.iter().map(|at| TableSchema::clone(&args.tables[*at])).collect();
     let on_target: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
