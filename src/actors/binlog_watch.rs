@@ -36,9 +36,11 @@ use crate::mysql::source::binlog::extent;
 use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::stages::relay;
+use crate::mysql::stages::shared_source::DUMP_HEARTBEAT;
 use crate::telemetry::metrics::BINLOG_TIME_LEFT;
+use crate::timer::aligned_ticker;
 
-/// Interval at which the jobs are checked. Also the heartbeat interval of a binlog dump that feeds a relay log.
+/// Interval at which the jobs are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the source of a lagging job is queried for its binlog retention.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
@@ -170,6 +172,8 @@ impl WatchedJob {
         let mut measure_at = Instant::now();
         let mut holds = BTreeMap::new();
         let time_left = BINLOG_TIME_LEFT.with_label(&format!("{}/source", self.job.name));
+        let mut ticks = aligned_ticker(POLL_INTERVAL);
+        ticks.tick().await;
         while let Some(record) = self.peer.record(&self.job.name) {
             let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
             let ended_at = last
@@ -218,7 +222,7 @@ impl WatchedJob {
             });
             self.report.send_modify(|report| report.relay_bytes = relay_bytes);
             time_left.set(self.report.borrow().time_left_s());
-            sleep(POLL_INTERVAL).await;
+            ticks.tick().await;
         }
     }
 
@@ -271,8 +275,7 @@ impl WatchedJob {
     async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
         credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let me = self.peer.me();
-        let mut servers = ReplicaSet::of(&self.source);
-        let server = servers.choose().await?;
+        let server = ReplicaSet::of(&self.source).choose().await?;
         let log = me.relays().log_of(&self.job);
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.
@@ -281,11 +284,11 @@ impl WatchedJob {
             &self.job,
             hash64(&[me.node().0.as_bytes()]),
             from,
-            POLL_INTERVAL,
+            DUMP_HEARTBEAT,
         );
         tokio::select! {
-            recorded = relay::record(&log, bytes_max, &server, options) => recorded,
-            reason = servers.superseded(&server) => Err(reason.into()),
+            recorded = relay::record(&log, bytes_max, me.sources(), &server, options) => recorded,
+            reason = me.sources().superseded(&self.source, &server) => Err(reason.into()),
         }
     }
 

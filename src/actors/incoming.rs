@@ -41,7 +41,7 @@ use crate::wire::error::WireError;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
 
-/// Maximum number of streams served concurrently. An estimate, well above what five peers with 64 tasks each need.
+/// Maximum number of streams served concurrently. An estimate, well above what a peer with the default capacity needs.
 const STREAMS_MAX: usize = 512;
 
 /// How long a peer may take to send its request on a stream that it opened.
@@ -146,6 +146,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         progress,
         window_bytes: request.window_bytes,
         cluster_id: own.me().cluster_id().clone(),
+        sources: own.me().sources().clone(),
         guard,
         stream,
         budget_bytes: usize::try_from(own.me().window_bytes()).unwrap_or(usize::MAX),

@@ -25,6 +25,8 @@ use crate::flow::sink::window_budget::WindowBudget;
 use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;
+use crate::mysql::sink::target_server::TargetServers;
+use crate::mysql::stages::shared_source::SharedSources;
 use crate::store::relay_log::RelayFolder;
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
@@ -69,6 +71,8 @@ pub struct PeerContext {
     windows: WindowBudget,
     link_rates: LinkRates,
     verify_feeds: VerifyFeeds,
+    sources: SharedSources,
+    targets: TargetServers,
     observed_lags: watch::Sender<Arc<ObservedLags>>,
 }
 
@@ -76,6 +80,8 @@ impl PeerContext {
     /// Creates the context at peer startup, with names and limits from `config`.
     pub fn new(config: &Config, args: PeerContextArgs) -> Self {
         Self {
+            sources: SharedSources::new(&args.cluster_id),
+            targets: TargetServers::default(),
             args,
             name: config.name.clone(),
             cluster_name: config.cluster_name.clone(),
@@ -164,6 +170,16 @@ impl PeerContext {
     /// Returns the feeds through which this peer's sinks report changed rows to continuous verification.
     pub fn verify_feeds(&self) -> &VerifyFeeds {
         &self.verify_feeds
+    }
+
+    /// Returns the binlog dumps and sessions that this peer's source tasks share.
+    pub fn sources(&self) -> &SharedSources {
+        &self.sources
+    }
+
+    /// Returns the sessions that this peer's sink tasks share.
+    pub fn targets(&self) -> &TargetServers {
+        &self.targets
     }
 
     pub fn clock(&self) -> &Clock {

@@ -26,12 +26,13 @@ use crate::mysql::preflight::{self, WallClock};
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight::check_target;
 use crate::mysql::sink::target::Target;
+use crate::mysql::sink::target_server::TargetServers;
 
 /// Runs a sink task, see [`sink_task::run`].
-pub(crate) async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
+pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: CancellationToken) -> Result<(), FlowError> {
     credentials::permit(&args.spec, Task::Sink)?;
     match args.spec.sink.kind.clone() {
-        SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, sink, stop)).await,
+        SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, servers.target(&sink), stop)).await,
         SinkSpec::Kafka(sink) => Box::pin(sink_task::run::<KafkaTarget>(args, *sink, stop)).await,
     }
 }
@@ -99,6 +100,16 @@ macro_rules! of_kind {
 }
 
 impl TargetOwnership<'_> {
+    /// Like `inspect`, but on a session that this peer's jobs share. Returns `None` if the fence cannot be read.
+    pub(crate) async fn inspect_shared(self, servers: &TargetServers, job: &JobId) -> Option<FenceRow> {
+        let SinkSpec::Mysql(sink) = self.0 else {
+            return self.inspect(job).await.ok()?;
+        };
+        self.permit().ok()?;
+        let target = servers.target(sink);
+        target.ownership().inspect(job).await.ok()?
+    }
+
     fn permit(self) -> Result<(), Error> {
         let target = self.0.endpoint();
         let meta = self.0.meta_schema();

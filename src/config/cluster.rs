@@ -26,6 +26,7 @@ const MEMORY_BYTES: (u64, u64) = (16 << 20, 1 << 40);
 const SPILL_BYTES: (u64, u64) = (1 << 20, 1 << 50);
 /// Bounds of `peer.capacity`. The upper one is a guess.
 const CAPACITY: (u64, u64) = (1, 10_000);
+const CAPACITY_DEFAULT: u32 = 128;
 
 /// Default prefix of the environment variables that hold secrets.
 const SECRET_VARIABLES: &str = "PEER_SECRET_";
@@ -345,8 +346,10 @@ impl Reader<'_> {
     }
 
     fn capacity(&mut self, section: &Section<'_, '_>) -> u32 {
-        let found = section.number("capacity", CAPACITY, 64, &mut self.faults);
-        found.map_or(64, |found| u32::try_from(found.value).expect("the bounds were checked"))
+        let found = section.number("capacity", CAPACITY, CAPACITY_DEFAULT.into(), &mut self.faults);
+        found.map_or(CAPACITY_DEFAULT, |found| {
+            u32::try_from(found.value).expect("the bounds were checked")
+        })
     }
 
     fn secrets(&mut self, root: &Section<'_, '_>, data_dir: &Path) -> SecretStore {

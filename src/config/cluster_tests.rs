@@ -69,7 +69,7 @@ fn empty_file_yields_documented_defaults() {
     assert_eq!(config.listen_peer.to_string(), "0.0.0.0:7420");
     assert_eq!(
         (config.capacity, config.memory_bytes, config.links.others.rate_bytes),
-        (64, 64 << 20, 0)
+        (128, 64 << 20, 0)
     );
 }
 

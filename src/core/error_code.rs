@@ -245,6 +245,7 @@ error_codes! {
     ReplicaIdCollision = 1832,
     SourcePurgeBacklog = 1833,
     CascadesToKafka = 1836,
+    ConnectionLimit = 1837,
 
     // Checks of the cluster
     SourceReachability = 1851,

@@ -21,7 +21,8 @@ use crate::gossip::error::GossipError;
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
 /// Maximum total size of one peer's keys and values, so that they fit in one 64 KiB packet after compression.
 pub const TOTAL_BYTES_MAX: usize = 64 * 1024;
-/// Maximum size of one task's published state. It leaves room for 60 tasks in addition to the other facts.
+/// Maximum size of one task's published state. It leaves room for 60 tasks in addition to the other facts. A usual
+/// task needs 200 bytes, or 400 with an error, so that the default capacity fits.
 pub const TASK_BYTES_MAX: usize = 1024;
 
 const _: () = assert!(TASK_BYTES_MAX <= VALUE_BYTES_MAX && VALUE_BYTES_MAX < TOTAL_BYTES_MAX);

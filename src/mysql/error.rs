@@ -21,7 +21,7 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::flow::error::{DatabaseFailure, FlowError};
 
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum Error {
     /// The connection could not be established. Another peer may be able to reach the server.
     #[error("cannot reach the database at `{address}`: {reason}")]
@@ -266,7 +266,7 @@ pub enum Error {
 }
 
 /// Advice for an operator. If it has a remedy, `peer status` appends the remedy's commands to the text.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Fix {
     pub text: String,
     pub remedy: Option<Remedy>,
@@ -546,6 +546,11 @@ impl Error {
             Self::Server { code, .. } => CONNECTION_ENDS.contains(code),
             _ => false,
         }
+    }
+
+    /// Returns whether the server or the account has reached its limit of connections.
+    pub(crate) fn is_connection_limit(&self) -> bool {
+        matches!(self.server_code(), Some(1040 | 1203 | 1226))
     }
 
     /// Returns whether this is a lock wait timeout or a deadlock, after which a retry may succeed.

@@ -19,6 +19,7 @@ pub(crate) mod objects;
 mod packet_socket;
 pub mod preflight;
 pub(crate) mod quote;
+pub(crate) mod registry;
 mod response_guard;
 pub mod schema;
 pub(crate) mod server_load;

@@ -1,4 +1,4 @@
-//! A plain connection to one database. It is never pooled or reconnected, and every call has a time limit.
+//! A plain connection to one database. It is never reconnected, and every call has a time limit.
 //!
 //! All of `mysql` uses this type, which knows nothing about jobs. After an error for which `Error::is_connection_gone` is true,
 //! the session is unusable and must be dropped. The caller then decides how to handle the unknown outcome of the last statement.
@@ -68,6 +68,8 @@ pub struct Session {
     call_limit: Duration,
     /// When the last call of `with_timeout` ended.
     used_at: Instant,
+    has_failed: bool,
+    is_gone: bool,
     /// The origin that this session records in a comment on its DDL statements. No comment is added if the origin is local.
     origin: Origin,
     /// The schemas that the login's secret allows.
@@ -123,6 +125,8 @@ impl Session {
             flavor: Flavor::default(),
             call_limit: CALL_TIMEOUT,
             used_at: Instant::now(),
+            has_failed: false,
+            is_gone: false,
             origin: Origin::default(),
             allowed_schemas: credentials.schemas,
             ignores_binlog: spec.ignores_binlog,
@@ -137,6 +141,7 @@ impl Session {
             });
         };
         (session.server_uuid, session.version, session.flavor) = (uuid, version, flavor);
+        session.has_failed = false;
         if !flavor.has_variable("server_uuid") {
             session.server_uuid = session.derived_uuid().await?;
         }
@@ -218,6 +223,12 @@ impl Session {
 
     pub(crate) fn allowed_schemas(&self) -> &AllowedSchemas {
         &self.allowed_schemas
+    }
+
+    /// Rereads which schemas the secret allows, as a new login would. `spec` is the endpoint of this session.
+    pub(crate) fn reread_secret(&mut self, spec: &DatabaseSpec) -> Result<(), Error> {
+        self.allowed_schemas = credentials_of(&group_primaries::resolve(spec)?)?.schemas;
+        Ok(())
     }
 
     pub fn origin(&self) -> &Origin {
@@ -360,6 +371,7 @@ impl Session {
         operation: &'static str,
         work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
     ) -> Result<T, Error> {
+        let had_failed = std::mem::replace(&mut self.has_failed, true);
         let calling = async {
             let mut driver = self.driver.lock().await;
             driver.was_used = true;
@@ -368,11 +380,14 @@ impl Session {
         };
         let outcome = timeout(limit, AssertUnwindSafe(calling).catch_unwind()).await;
         self.used_at = Instant::now();
-        match outcome {
+        self.has_failed = had_failed || !matches!(outcome, Ok(Ok(Ok(_))));
+        let outcome = match outcome {
             Ok(Ok(outcome)) => outcome.map_err(|error| self.explain(operation, error)),
             Ok(Err(_)) => Err(driver_panic(&self.address)),
             Err(_) => Err(Error::timed_out(&self.address, operation, limit)),
-        }
+        };
+        self.is_gone |= matches!(&outcome, Err(error) if error.is_connection_gone());
+        outcome
     }
 
     /// Returns the rows of SHOW REPLICA STATUS whose applier runs. It needs REPLICATION CLIENT.
@@ -397,6 +412,16 @@ impl Session {
                 }
             }
         })));
+    }
+
+    /// Whether any call has failed or was cancelled.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Whether a call has found the connection closed or unresponsive.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.is_gone
     }
 
     /// The time since the last call.

@@ -45,7 +45,7 @@ const IDLE: Duration = Duration::from_secs(15);
 /// Silence after which a keep-alive is sent. It also keeps the mapping of a NAT gateway, which typically expires after 30 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// Maximum streams that another peer may have open on one connection: one per job, plus gossip and requests. A peer's `capacity`
-/// is 64 by default.
+/// is 128 by default.
 const STREAMS_MAX: u32 = 256;
 /// Maximum incoming handshakes waiting for admission. Each holds a few KiB.
 const INCOMING_MAX: usize = 256;

@@ -14,7 +14,7 @@ use peer::mysql::sink::target::Target;
 
 use support::accounts;
 use support::servers::servers;
-use support::target::{TargetFixture, delete, gtids, insert, mismatch, update};
+use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, update};
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
@@ -26,7 +26,7 @@ async fn each_new_owner_gets_a_higher_epoch() {
     assert_eq!(fixture.acquire("b").await.epoch(), Epoch(2));
     let mut request = fixture.request("c");
     request.epoch_seen = Epoch(40);
-    let third = Target::acquire(&fixture.sink, request).await.expect("acquired");
+    let third = Target::acquire(&unshared(&fixture.sink), request).await.expect("acquired");
     assert_eq!(third.epoch(), Epoch(41));
 }
 
@@ -37,7 +37,8 @@ async fn race_loser_does_not_take_the_fence_from_the_winner() {
     let acquire = |peer, seen| {
         let mut request = fixture.request(peer);
         (request.epoch_seen, request.protection) = (Epoch(seen), Duration::from_secs(600));
-        Target::acquire(&fixture.sink, request)
+        let target = unshared(&fixture.sink);
+        async move { Target::acquire(&target, request).await }
     };
     let mut winner = fixture.started("a").await;
     let lost = acquire("b", 0).await.map(drop).expect_err("it came second");
@@ -64,7 +65,9 @@ async fn meta_schema_version_mismatch_is_refused() {
     fixture
         .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 3', RENAME COLUMN owner_id TO holder")
         .await;
-    let acquired = Target::acquire(&fixture.sink, fixture.request("b")).await.map(drop);
+    let acquired = Target::acquire(&unshared(&fixture.sink), fixture.request("b"))
+        .await
+        .map(drop);
     let inspected = Ownership::new(&fixture.sink).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
@@ -345,7 +348,7 @@ async fn only_the_newest_of_racing_owners_commits() {
     fixture.started("first").await.release().await.expect("released");
     let racing = ["a", "b", "c", "d"].map(|owner| {
         let (sink, request) = (fixture.sink.clone(), fixture.request(owner));
-        tokio::spawn(async move { Target::acquire(&sink, request).await })
+        tokio::spawn(async move { Target::acquire(&unshared(&sink), request).await })
     });
     let mut owners = Vec::new();
     for racer in racing {
@@ -382,7 +385,7 @@ async fn race_for_a_new_target_leaves_one_owner_without_errors() {
         let racing = ["a", "b", "c", "d"].map(|owner| {
             let (sink, mut request) = (fixture.sink.clone(), fixture.request(owner));
             request.job.incarnation = Incarnation(round);
-            tokio::spawn(async move { Target::acquire(&sink, request).await })
+            tokio::spawn(async move { Target::acquire(&unshared(&sink), request).await })
         });
         for racer in racing {
             if let Err(error) = racer.await.expect("no panic") {
@@ -407,7 +410,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
     for request in [other_cluster, other_instance] {
         let purged = Ownership::new(&fixture.sink).purge(&request).await;
         assert!(matches!(purged, Err(Error::ForeignProgress { .. })), "{purged:?}");
-        let error = Target::acquire(&fixture.sink, request).await.expect_err("refused");
+        let error = Target::acquire(&unshared(&fixture.sink), request).await.expect_err("refused");
         let text = error.to_string();
         assert!(matches!(error, Error::ForeignProgress { .. }), "{error:?}");
         assert!(
@@ -429,12 +432,12 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
 async fn released_job_has_no_owner_and_keeps_its_epoch() {
     let fixture = TargetFixture::new("release").await;
     let mut target = fixture.started("a").await;
-    target.committer().owner().send_heartbeat().await.expect("beats");
+    target.committer().owner().send_heartbeat();
     for number in 1..=3 {
         let source = target.record_source(&NodeId("far".into())).await;
         assert_eq!(source.expect("recorded"), SourceEpoch(number));
     }
-    target.ping().await.expect("pings");
+    target.maintain(true).await.expect("still owned");
     let row = target.committer().owner().fence().await.expect("read").expect("a row");
     assert_eq!((row.owner, row.owner_name.as_str()), (Some(NodeId("a".into())), "a.example"));
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
@@ -482,7 +485,7 @@ async fn purge_fences_the_owner_and_removes_only_its_job() {
     };
     let mut request = fixture.request("a");
     request.job = other.clone();
-    let survivor = Target::acquire(&fixture.sink, request).await.expect("acquired");
+    let survivor = Target::acquire(&unshared(&fixture.sink), request).await.expect("acquired");
     assert!(
         Ownership::new(&fixture.sink)
             .purge(&fixture.request("b"))
@@ -522,7 +525,11 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
     for (incarnation, cluster) in [(1, "c"), (3, "d"), (5, "c"), (7, "c")] {
         let mut request = asked(incarnation);
         request.cluster_id = peer::core::ids::ClusterId(cluster.repeat(64));
-        Target::acquire(&fixture.sink, request).await.expect("acquired").close().await;
+        Target::acquire(&unshared(&fixture.sink), request)
+            .await
+            .expect("acquired")
+            .close()
+            .await;
     }
     let found = Ownership::new(&fixture.sink)
         .earlier_incarnations(&asked(7))
@@ -547,9 +554,13 @@ async fn missing_create_privilege_is_a_fatal_error() {
     sink.endpoint.tls = peer::core::job::spec::TlsMode::Required;
     sink.endpoint.tls_certificate = Some(servers().target.certificate());
     sink.endpoint.password = peer::core::job::spec::Secret::Text("pw".into());
-    let error = Target::acquire(&sink, fixture.request("a")).await.expect_err("refused");
+    let error = Target::acquire(&unshared(&sink), fixture.request("a"))
+        .await
+        .expect_err("refused");
     sink.endpoint.password = peer::core::job::spec::Secret::Text("other".into());
-    let wrong = Target::acquire(&sink, fixture.request("a")).await.expect_err("refused");
+    let wrong = Target::acquire(&unshared(&sink), fixture.request("a"))
+        .await
+        .expect_err("refused");
     servers().target.run(&[&format!("DROP USER {user}")]).await;
     // Which grants exactly is what preflight tells before.
     assert_eq!(
@@ -591,13 +602,15 @@ async fn closed_fence_rejects_owners_unaware_of_the_stop() {
     // The owner that did not hear of the stop comes back with what it knows: its own epoch.
     let mut deaf = fixture.request("a");
     deaf.epoch_seen = Epoch(1);
-    let error = Target::acquire(&fixture.sink, deaf).await.expect_err("kept out");
+    let error = Target::acquire(&unshared(&fixture.sink), deaf).await.expect_err("kept out");
     assert!(matches!(error, Error::FencedOut { epoch: Epoch(2), .. }), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Superseded);
     assert_eq!(fixture.rows().await, [(1, 1)].into());
     let mut heard = fixture.request("b");
     heard.epoch_seen = Epoch(2);
-    let next = Target::acquire(&fixture.sink, heard).await.expect("after a resume");
+    let next = Target::acquire(&unshared(&fixture.sink), heard)
+        .await
+        .expect("after a resume");
     assert_eq!(next.epoch(), Epoch(3));
     assert_eq!(next.progress().seq, Seq(2));
 }
@@ -634,14 +647,14 @@ async fn adoption_keeps_progress_and_fences_the_old_owner() {
         .apply_group(&fixture.group(12, vec![insert(2, 1)]))
         .await
         .expect_err("its epoch is over");
-    let mut target = Target::acquire(&fixture.sink, ours).await.expect("adopted");
+    let mut target = Target::acquire(&unshared(&fixture.sink), ours).await.expect("adopted");
     assert_eq!((target.epoch(), target.progress().seq), (Epoch(3), Seq(2)));
     target
         .apply_group(&fixture.group(12, vec![insert(3, 1)]))
         .await
         .expect("goes on");
     assert_eq!(fixture.rows().await, [(1, 1), (3, 1)].into());
-    let back = Target::acquire(&fixture.sink, fixture.request("a"))
+    let back = Target::acquire(&unshared(&fixture.sink), fixture.request("a"))
         .await
         .expect_err("foreign now");
     assert!(matches!(back, Error::ForeignProgress { .. }), "{back:?}");

@@ -82,9 +82,11 @@ fn job_waits_for_a_peer_that_can_reach_its_target() {
 }
 
 /// Sets the secret of one side on one peer, as an operator would, and returns the job's login for it.
-fn set_secret(peer: &TestPeer, name: &str, user: &str, server: Server) -> String {
+fn set_secret(peer: &TestPeer, name: &str, user: &str, server: Server, flags: &[&str]) -> String {
     let mut command = peer_command();
-    command.args(["secret", "set", name, "--use", "read", "--use", "write"]);
+    command
+        .args(["secret", "set", name, "--use", "read", "--use", "write"])
+        .args(flags);
     command.args(["--for", &format!("127.0.0.1:{}", server.port)]);
     command.args(["--certificate", &format!("sha256:{}", server.certificate())]);
     let password = peer.data_dir().join(format!("{name}.password"));
@@ -101,14 +103,34 @@ fn set_secret(peer: &TestPeer, name: &str, user: &str, server: Server) -> String
     format!("user = \"{user}\"\npassword = {{ secret = \"{name}\" }}\n")
 }
 
+/// The second job borrows sessions that logged in before the change.
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_new_job_follows_a_changed_secret() {
+    let cluster = TestCluster::builder("resecret").tables(&["t"]).one_peer().build();
+    let allow = |schema: &str| {
+        let flags = ["--schema", schema, "--schema", &cluster.schema.meta];
+        set_secret(cluster.peers.any(), "shop", accounts::TARGET, servers().target, &flags)
+    };
+    let login = allow(&cluster.expand("{}"));
+    cluster.start_job_from(&cluster.rewritten_file(|text| accounts::with_login(text, accounts::TARGET, &login)));
+    allow(&cluster.expand("{}*"));
+    let second = cluster.rewritten_file(|text| {
+        let text = accounts::with_login(text, accounts::TARGET, &login).replace("name = \"resecret\"", "name = \"second\"");
+        text.replace("[sink]", &cluster.expand("to = { schema = \"{}_b\" }\n[sink]"))
+    });
+    cluster.cli(&["submit", &second]);
+    cluster.await_job_state("second", "streaming");
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn secrets_keep_tasks_in_their_sites_and_a_cut_is_reported_as_a_cut() {
     let cluster = TestCluster::builder("sites").tables(&["t"]).peer_per_site().build();
     let near_source = cluster.peers.peer("site0");
     let near_target = cluster.peers.peer("site1");
-    let source = set_secret(near_source, "shop-source", accounts::SOURCE, cluster.source);
-    let target = set_secret(near_target, "shop-target", accounts::TARGET, servers().target);
+    let source = set_secret(near_source, "shop-source", accounts::SOURCE, cluster.source, &[]);
+    let target = set_secret(near_target, "shop-target", accounts::TARGET, servers().target, &[]);
     let file = cluster.rewritten_file(|text| {
         let text = accounts::with_login(text, accounts::SOURCE, &source);
         accounts::with_login(&text, accounts::TARGET, &target)

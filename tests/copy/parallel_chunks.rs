@@ -123,6 +123,6 @@ async fn connections_are_reused_and_closed_when_idle() {
     }
     assert_eq!(fixture.sessions().await, before + 1);
     tokio::time::sleep(std::time::Duration::from_millis(5_100)).await;
-    target.ping().await.expect("alive");
+    target.maintain(true).await.expect("alive");
     assert_eq!(fixture.sessions().await, before);
 }

@@ -399,6 +399,7 @@ fn start_stage(
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
     let merging = interleave_stage::run(InterleaveArgs {
+        urgency: Default::default(),
         held: peer::core::resync::held_chunks::HeldChunks::default(),
         answers: watch::Sender::default(),
         catalog: Default::default(),

@@ -16,6 +16,7 @@ use crate::differential::session::{SOURCE, Session, TARGET};
 use crate::differential::setting;
 use crate::support::broker::Broker;
 use crate::support::peers::PeerGroup;
+use crate::support::servers::Server;
 use crate::support::{accounts, guard};
 
 static BROKER: LazyLock<Broker> = LazyLock::new(Broker::shared);
@@ -78,6 +79,10 @@ impl Display for Verdict {
     }
 }
 
+fn endpoint(server: Server, user: &str) -> String {
+    accounts::login(server, user) + &format!("host = \"127.0.0.1\"\nport = {}\n", server.port)
+}
+
 /// Runs one trial at a time. Each worker has its own peer and meta schema, so that a kill affects no other trial.
 pub struct Worker {
     peers: PeerGroup,
@@ -90,11 +95,31 @@ impl Worker {
         let mut peers = PeerGroup::new("differential");
         let level = std::env::var("DIFFERENTIAL_LOG").unwrap_or_else(|_| "warn".to_owned());
         peers.add_with_env("one", "dc1", &[("PEER_LOG", &level)]);
-        Self {
+        let mut worker = Self {
             peers,
             meta_schema: format!("meta{number}"),
             source: Session::open(*SOURCE),
-        }
+        };
+        worker.start_neighbor();
+        worker
+    }
+
+    /// Starts an idle job on the same source. A trial's job leaves that job's binlog dump at each schema change and pause, and
+    /// rejoins it afterwards.
+    fn start_neighbor(&mut self) {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let name = format!("n{}x{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        self.source.run(&format!("CREATE DATABASE {name}"));
+        self.source.run(&format!("CREATE TABLE {name}.t (id INT PRIMARY KEY)"));
+        let text = format!(
+            "name = \"{name}\"\n[source]\n{}[sink]\n{}meta_schema = \"{}\"\n[[tables]]\nschema = \"{name}\"\n",
+            endpoint(*SOURCE, accounts::SOURCE),
+            endpoint(*TARGET, accounts::TARGET),
+            self.meta_schema
+        );
+        let path = guard::folder().join(format!("{name}.toml"));
+        std::fs::write(&path, text).unwrap();
+        self.peers.any().json(&["submit", path.to_str().unwrap()]).unwrap();
     }
 
     pub fn begin(&mut self, options: Options) -> Trial<'_> {
@@ -270,7 +295,6 @@ impl Trial<'_> {
     }
 
     fn job_file(&self) -> String {
-        let end = |server, user| accounts::login(server, user) + &format!("host = \"127.0.0.1\"\nport = {}\n", server.port);
         let sink = if self.script.options.kafka {
             format!(
                 "kind = \"kafka\"\nbrokers = [\"{}\"]\nformat = \"canal-json\"\ncanal.enum_as = \"label\"\n\
@@ -278,9 +302,9 @@ impl Trial<'_> {
                 BROKER.address()
             )
         } else {
-            end(*TARGET, accounts::TARGET) + &format!("meta_schema = \"{}\"\n", self.worker.meta_schema)
+            endpoint(*TARGET, accounts::TARGET) + &format!("meta_schema = \"{}\"\n", self.worker.meta_schema)
         };
-        let (job, source) = (&self.job, end(*SOURCE, accounts::SOURCE));
+        let (job, source) = (&self.job, endpoint(*SOURCE, accounts::SOURCE));
         let mut text =
             format!("name = \"{job}\"\n[source]\n{source}snapshot = {{ chunk_rows = 10, parallel = 1 }}\n[sink]\n{sink}");
         // Only full groups run in parallel, so the trials that rename schemas also use small ones.

@@ -5,7 +5,7 @@ CASES_SHORT=(checkers kill-sink kill-source freeze-sink cut-from-target flapping
     partition-without-source)
 CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source one-way frozen-but-one rolling thousand-jobs no-fence calm)
 
-# begin PEER…: a cluster of these and a job that streams.
+# begin PEER…: a cluster of these and two jobs on the same servers, of which the first streams.
 begin() {
     local name
     start_peers "$@"
@@ -13,6 +13,7 @@ begin() {
         ask "$name" members | json "next(m[\"id\"] for m in v[\"members\"] if m[\"name\"] == \"$name\")" >"$case_dir/$name.id"
     done
     submit_job "$case"
+    submit_neighbor
 }
 
 # fault SENTENCE: counts one and says it; `fault_at` is when.
@@ -341,7 +342,7 @@ case_thousand_jobs() {
         fail "submit: $(<"$case_dir/many")"
     say "    $(<"$case_dir/many")"
     fault_at=$(now_ms)
-    await 60 "all peers know 1,001 jobs" all_know 1001
+    await 60 "all peers know 1,002 jobs" all_know 1002
     await 60 "all peers have the same job table" one_digest 4
     ms=$(($(now_ms) - fault_at))
     say "    known by all $ms ms after the last"
@@ -356,10 +357,12 @@ case_thousand_jobs() {
     stop_writer
     ask sh-1 stop "$job" >/dev/null || fail "stop"
     await 20 "the job is stopped" is_stopped_at sh-1
+    ask sh-1 stop "$job-next" >/dev/null || fail "stop"
     calm 20
     idle_cpu 20 >"$case_dir/cpu"
-    say "    idle CPU with 1,001 jobs held: $(tr '\n' ' ' <"$case_dir/cpu")"
+    say "    idle CPU with 1,002 jobs held: $(tr '\n' ' ' <"$case_dir/cpu")"
     ask sh-1 resume "$job" >/dev/null || fail "resume"
+    ask sh-1 resume "$job-next" >/dev/null || fail "resume"
     start_writer
     awk '$2 >= 3 { exit 1 }' "$case_dir/cpu" || fail "idle CPU, expected below 3 % of a core: $(tr '\n' ' ' <"$case_dir/cpu")"
 }

@@ -29,6 +29,7 @@ check_all() {
     stop_writer
     await_row 60
     check_rows
+    await 60 "the second job's table is equal" is_neighbor_equal
     [[ $(target_sql "SELECT COUNT(*) > 0 FROM audit.$schema WHERE what = 'progress'") == 1 ]] || fail "the audit saw no commit"
 }
 
@@ -61,6 +62,8 @@ check_rows() {
             fail "$table differs: $(diff "$case_dir/source.rows" "$case_dir/target.rows" | head -n 4 | tr '\n\t' '; ')"
     done
 }
+
+is_neighbor_equal() { [[ $(source_sql "SELECT * FROM ${schema}_next.t") == "$(target_sql "SELECT * FROM ${schema}_next.t" 2>/dev/null)" ]]; }
 
 # How often the owner of a task (owner, source_peer_id) became another one.
 changes() {

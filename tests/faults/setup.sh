@@ -122,6 +122,30 @@ submit_job() {
     await_row 20 >/dev/null
 }
 
+# A second job on the same servers, with XA transactions and schema changes. It leaves and rejoins the first job's binlog dump.
+submit_neighbor() {
+    source_sql "CREATE DATABASE ${schema}_next; CREATE TABLE ${schema}_next.t (id INT AUTO_INCREMENT PRIMARY KEY, n INT NOT NULL)"
+    {
+        printf 'name = "%s-next"\n' "$job"
+        job_end source source 'start = "snapshot"'
+        printf '[[tables]]\nschema = "%s_next"\n' "$schema"
+        job_end sink target "meta_schema = \"${meta}_next\""
+    } >"$case_dir/next.toml"
+    ask sh-1 submit "$case_dir/next.toml" >"$case_dir/submit.json" || fail "submit: $(<"$case_dir/submit.json")"
+    write_neighbor | scripts/mysql client "$work/source" --force "${schema}_next" >/dev/null 2>"$case_dir/next-writer.log" &
+    neighbor_writer=$!
+}
+write_neighbor() {
+    local i
+    for ((i = 1; i < 2400; i++)); do
+        [[ -f $case_dir/writing ]] || return 0
+        echo "XA START '$job'; INSERT INTO t (n) VALUES ($i); XA END '$job'; XA PREPARE '$job';"
+        sleep 0.25
+        ((i % 5)) && echo "XA COMMIT '$job';" || echo "XA ROLLBACK '$job';"
+        ((i % 12)) || echo "ALTER TABLE t ADD c$i TINYINT DEFAULT 1;"
+    done
+}
+
 # job_end TASK SERVER LINE
 job_end() {
     printf '[%s]\nkind = "mysql"\nhost = "%s"\nport = 3306\nuser = "root"\n%s\n' "$1" "${ADDRESS[$2]}" "$3"
@@ -149,7 +173,7 @@ write() {
         sleep 0.025
     done
 }
-stop_writer() { rm -f "$case_dir/writing"; wait "$writer" || true; }
+stop_writer() { rm -f "$case_dir/writing"; wait "$writer" ${neighbor_writer:-} || true; }
 
 # Writes a row on the source and waits until it stands in the target.
 await_row() {

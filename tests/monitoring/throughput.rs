@@ -18,13 +18,16 @@ fn status_reports_commit_sizes_and_slow_keyless_tables() {
         .private_source(&[])
         .one_peer()
         .build();
-    cluster.on_source(&["ALTER TABLE {}.log DROP PRIMARY KEY"]);
+    cluster.on_source(&[
+        "ALTER TABLE {}.log DROP PRIMARY KEY",
+        "INSERT INTO {}.log VALUES (0, 'waits')",
+    ]);
     cluster.start_job();
     cluster.job_command("pause");
     cluster.await_state("paused");
     let write = |at: u64| {
-        let into = |table: &str| format!("INSERT INTO {{}}.{table} VALUES ({at}, 'waits')");
-        [into("t"), into("log")]
+        let insert = format!("INSERT INTO {{}}.t VALUES ({at}, 'waits')");
+        [insert, "UPDATE {}.log SET id = id + 1".to_owned()]
     };
     let statements: Vec<String> = (0..WAITING).flat_map(write).collect();
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();

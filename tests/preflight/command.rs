@@ -122,11 +122,7 @@ fn submit_without_an_eligible_peer_only_warns() {
     cluster.await_state("streaming");
     let (code, view) = check(&cluster);
     assert_eq!(code, 0, "the rows on the target are its own: {view:#}");
-    let reader = findings_with_code(&view, "PEER1832")[0];
-    assert_eq!(
-        reader["found"], "the job's own binlog reader is connected as a replica",
-        "{reader}"
-    );
+    assert_eq!(findings_with_code(&view, "PEER1832")[0]["severity"], "ok");
     assert_eq!(cluster.submit()["result"], "unchanged");
 }
 

@@ -43,7 +43,7 @@ async fn replica_with_the_same_uuid_or_server_id_is_reported() {
             .await
             .unwrap();
         let findings = fixture.check(&Case::default()).await;
-        reader.close().await;
+        drop(reader);
         let found = finding_with_code(&findings, "PEER1832");
         tell(name, found);
         assert_eq!(found.severity, severity, "{found:?}");

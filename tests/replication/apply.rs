@@ -110,7 +110,7 @@ impl Mirror {
                 _ => {}
             }
         }
-        reader.close().await;
+        drop(reader);
         parts
     }
 
@@ -430,7 +430,7 @@ async fn large_transaction_is_atomic() {
         .submit(fixture.group(11, vec![insert(1, 1), insert(2, 1)]).into())
         .await
         .expect("a part");
-    target.ping().await.expect("alive");
+    target.maintain(false).await.expect("alive");
     let seq = target
         .large()
         .commit(fixture.group(11, vec![update(1, 1, 5)]).into())

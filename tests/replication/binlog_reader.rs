@@ -448,7 +448,7 @@ async fn decoded_values_match_the_server_for_every_type() {
             }
         }
     }
-    reader.close().await;
+    drop(reader);
 }
 
 async fn small_table(schema: &TestSchema) -> TableSchema {
@@ -501,7 +501,7 @@ async fn huge_transaction_is_read_in_parts() {
     // Other tests of this process run beside: the bound is generous, but far below the transaction held as a whole.
     let grown = peak_memory_kb() - before;
     assert!(grown < 30_000, "memory grew by {grown} kB while {bytes} bytes were read");
-    reader.close().await;
+    drop(reader);
 }
 
 #[tokio::test]
@@ -570,7 +570,7 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
         seen.sources().any(|(source, _)| source.to_string().ends_with(":peer_tag")),
         has_tags
     );
-    reader.close().await;
+    drop(reader);
 }
 
 #[tokio::test]
@@ -633,7 +633,7 @@ async fn statement_format_writes_are_refused_unless_provably_unrelated() {
     let mut reader = open(from, table, 50).await;
     let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
     assert_eq!(found.rows(), 1);
-    reader.close().await;
+    drop(reader);
 }
 
 #[tokio::test]
@@ -706,7 +706,7 @@ async fn compressed_transaction_is_decoded() {
     assert_eq!(compressed.rows(), 3001);
     assert!(compressed.end.offset > 0, "{:?}", compressed.end);
     assert_eq!(transaction(&mut reader, &mut seen).await.unwrap().rows(), 1);
-    reader.close().await;
+    drop(reader);
 }
 
 #[tokio::test]
@@ -822,7 +822,7 @@ async fn password_login_works_with_and_without_tls() {
         run(&[format!("INSERT INTO {}.t VALUES ({id}, '')", schema.base)]).await;
         let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
         assert_eq!(found.rows(), 1, "{tls:?}");
-        reader.close().await;
+        drop(reader);
         let refused = BinlogReader::open(&with("wrong"), options, scope()).await.unwrap_err();
         // A server that does not know the proof asks for the password itself.
         assert!(matches!(refused, Error::UnprovenServer { .. }), "{tls:?}: {refused}");

@@ -142,7 +142,7 @@ async fn idle_connections_are_closed() {
     complete(&mut target).await.unwrap();
     assert_eq!(fixture.sessions().await, 3);
     tokio::time::sleep(Duration::from_millis(5_100)).await;
-    target.ping().await.unwrap();
+    target.maintain(true).await.unwrap();
     assert_eq!(fixture.sessions().await, 1);
     submit(&mut target, group(&fixture, 13, vec![insert(3, 1)])).await;
     assert_eq!(complete(&mut target).await.unwrap(), [Seq(4)]);

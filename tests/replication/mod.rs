@@ -16,6 +16,7 @@ mod random_schema;
 mod relay_log;
 mod row_images;
 mod row_writes;
+mod shared_reader;
 mod sink_flow;
 mod source_flow;
 mod statement_format;

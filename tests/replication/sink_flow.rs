@@ -18,13 +18,14 @@ use peer::core::stream::position::Position;
 use peer::core::table::schema::SchemaId;
 use peer::flow::sink::task::{self as sink_task, SinkArgs, SinkEvent};
 use peer::mysql::sink::target::Target;
+use peer::mysql::sink::target_server::TargetSpec;
 use peer::wire::json::Json;
 use peer::wire::message::SourceToSink;
 use support::job::job_spec;
 use support::line::Line;
 use support::servers::servers;
 use support::sink::{SOON, SinkHarness, Source, batch};
-use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, update};
+use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, unshared, update};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -38,10 +39,14 @@ fn spec(fixture: &TargetFixture, group_bytes: u64) -> JobSpec {
     spec
 }
 
+fn target_of(spec: &JobSpec) -> TargetSpec {
+    unshared(&mysql_sink(spec))
+}
+
 /// A running sink flow and the table that it writes.
 async fn start(group_bytes: u64) -> (TargetFixture, SinkHarness) {
     let fixture = TargetFixture::new("sinkflow").await;
-    let harness = SinkHarness::start::<Target>(spec(&fixture, group_bytes), mysql_sink);
+    let harness = SinkHarness::start::<Target>(spec(&fixture, group_bytes), target_of);
     (fixture, harness)
 }
 
@@ -55,7 +60,7 @@ async fn streaming(fixture: &TargetFixture, harness: &mut SinkHarness) -> Source
 
 fn start_as(harness: &mut SinkHarness, generation: u64) {
     (harness.args.request.generation, harness.stop) = (Generation(generation), CancellationToken::new());
-    let sink = mysql_sink(&harness.args.spec);
+    let sink = target_of(&harness.args.spec);
     harness.flow = tokio::spawn(sink_task::run::<Target>(harness.args.clone(), sink, harness.stop.clone()));
 }
 
@@ -359,7 +364,7 @@ async fn replaced_owner_stops_without_an_error() {
         status,
         ..harness.args.clone()
     };
-    let sink = mysql_sink(&newer.spec);
+    let sink = target_of(&newer.spec);
     let newer = tokio::spawn(sink_task::run::<Target>(newer, sink, newer_stop.clone()));
     let mut second = harness.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
@@ -382,7 +387,7 @@ async fn unresponsive_target_is_handed_to_another_peer() {
     let fixture = TargetFixture::new("silent").await;
     let mut spec = spec(&fixture, GROUP_BYTES);
     spec.sink.endpoint_mut().port = line.port;
-    let mut harness = SinkHarness::start::<Target>(spec, mysql_sink);
+    let mut harness = SinkHarness::start::<Target>(spec, target_of);
     let mut source = streaming(&fixture, &mut harness).await;
     line.die();
     source.send(&[txn(11, vec![added(11)])]).await;

@@ -21,6 +21,7 @@ use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::stages::scope_lookup::ScopeLookup;
+use peer::mysql::stages::shared_source::SharedSources;
 use peer::mysql::stages::source_flow::{self, SourceArgs};
 use peer::store::spill::SpillFolder;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
@@ -59,8 +60,11 @@ enum Received {
 async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let wire = wire().await;
     let (acks, frames) = wire.sink.split();
+    // Replica IDs are derived from it, and a server disconnects the older of two replicas with one ID.
+    let cluster_id = ClusterId(format!("{:064}", std::process::id()));
     let args = SourceArgs {
         relay: None,
+        sources: SharedSources::new(&cluster_id),
         guard: Arc::new(Default::default),
         job: JobId {
             name: spec.name.clone(),
@@ -69,8 +73,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
         spec,
         progress,
         window_bytes: 1 << 30,
-        // The replica ID is derived from it, and a server disconnects the older of two replicas with one ID.
-        cluster_id: ClusterId(format!("{:064}", std::process::id())),
+        cluster_id,
         stream: wire.source,
         rates: vec![RateLimit::new(0)],
         budget_bytes: 32 << 20,

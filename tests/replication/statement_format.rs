@@ -88,6 +88,10 @@ fn statement_that_only_reads_replicated_tables_is_skipped() {
     let cluster = with_other_table("reads");
     as_statement(&cluster, "INSERT INTO {}_out.x SELECT id, UPPER(v) FROM {}.t");
     await_failure(&cluster, "GRANT SELECT, TRIGGER ON");
+    assert!(
+        !cluster.status().to_string().contains("UPPER(v)"),
+        "a foreign statement is not quoted"
+    );
     grant(&cluster);
     as_statement(&cluster, "DELETE FROM {}_out.x WHERE id IN (SELECT id FROM {}.t)");
     cluster.on_source(&["FLUSH BINARY LOGS", "TRUNCATE {}_out.x", "INSERT INTO {}.t VALUES (2, 'b')"]);

@@ -18,6 +18,7 @@ use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::sink::target::Target;
+use peer::mysql::sink::target_server::{TargetServers, TargetSpec};
 use peer::mysql::sink::writer::commit_queue::Work;
 
 use super::job::job_spec;
@@ -29,6 +30,11 @@ pub const SOURCE_UUID: &str = "00000000-0000-0000-0000-000000000001";
 /// Returns the sink of a job that writes to MySQL.
 pub fn mysql_sink(spec: &JobSpec) -> MysqlSink {
     spec.sink.as_mysql().expect("a job into MySQL").clone()
+}
+
+/// Returns a target whose connections are shared with no other owner, as if each owner ran on a peer of its own.
+pub fn unshared(sink: &MysqlSink) -> TargetSpec {
+    TargetServers::default().target(sink)
 }
 
 /// A login as root, for what is no job's.
@@ -77,7 +83,9 @@ impl TargetFixture {
     }
 
     pub async fn acquire(&self, owner: &str) -> Target {
-        Target::acquire(&self.sink, self.request(owner)).await.expect("acquired")
+        Target::acquire(&unshared(&self.sink), self.request(owner))
+            .await
+            .expect("acquired")
     }
 
     /// Acquired and started, without a copy.

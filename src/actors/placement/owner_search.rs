@@ -15,7 +15,6 @@ use crate::actors::targets::TargetOwnership;
 use crate::core::ids::{JobId, JobInstanceId, NodeId};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
-use crate::flow::sink::OwnershipStore;
 use crate::wire::message::Request;
 
 pub(crate) struct Search {
@@ -68,7 +67,9 @@ async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration>
 /// Checks whether another owner of this job has just committed or sent a heartbeat. An owner from another cluster or job instance
 /// is ignored here, because acquiring the fence will fail with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
-    let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
+    let row = TargetOwnership(search.sink.as_ref()?)
+        .inspect_shared(me.targets(), &search.job)
+        .await?;
     let is_same_job = row.cluster_id == *me.cluster_id() && search.instance.as_ref() == Some(&row.instance);
     let is_other = is_same_job && row.owner.as_ref().is_some_and(|owner| !me.is_self(owner));
     row.owner_alive_for().filter(|_| is_other)

@@ -4,6 +4,7 @@
 //! The checks are read-only and have a timeout. They run on the peer that placement would choose, provided that it can reach the
 //! database.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,11 +19,12 @@ use crate::actors::targets;
 use crate::core::check::cluster::{self, ProbeResult};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{
-    CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, ReplicaIds, Side, SourceFacts,
+    CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
 };
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
+use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
 use crate::core::member::{Member, find, name_of, require_link};
 use crate::core::placement::ranking::{Outcome, rank};
@@ -200,6 +202,27 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
     }
 }
 
+/// Counts the other unfinished jobs that use the database of one of the job's tasks.
+fn other_jobs(peer: &PeerHandle, spec: &JobSpec, task: Task) -> OtherJobs {
+    let own = spec.database(task);
+    let table = peer.jobs().view();
+    let is_unfinished = |record: &&Arc<JobRecord>| record.holds.values().all(|hold| hold.kind != HoldKind::Done);
+    let others = table
+        .records()
+        .filter(|record| record.name != spec.name)
+        .filter(is_unfinished);
+    let mut counts = OtherJobs::default();
+    for other in others.filter_map(|record| record.job_spec()) {
+        for database in [Task::Source, Task::Sink].map(|task| other.database(task)) {
+            if (&database.host, database.port) == (&own.host, own.port) {
+                counts.on_server += 1;
+                counts.of_account += u64::from(database.user == own.user);
+            }
+        }
+    }
+    counts
+}
+
 async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reachability {
     let live = roster.iter().filter(|member| member.is_live());
     let (own, others): (Vec<&Member>, Vec<&Member>) = live.partition(|member| member.is_self);
@@ -347,6 +370,11 @@ impl CheckRun<'_> {
             guarded: topology.guarded,
             visible: self.peer.caller().jobs().clone(),
             replica: Some(replica_ids(self.peer, self.spec)),
+            other_jobs: other_jobs(
+                self.peer,
+                self.spec,
+                if side == Side::Source { Task::Source } else { Task::Sink },
+            ),
             ..CheckRequest::new(part, self.spec)
         };
         let answered = ask(self.peer.me(), &inspector, &question, INSPECTION_TIMEOUT).await;

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
@@ -26,6 +27,7 @@ use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{SinkArgs, SinkEvent};
 use crate::gossip::keys::{Fact, TaskFact};
+use crate::mysql::sink::target_server::TargetServers;
 use crate::telemetry::metrics::TASK_RESTARTS;
 
 /// Capacity of a sink flow's event queue. A flow sends only a few events each time it runs.
@@ -53,12 +55,13 @@ pub(crate) struct LocalSink {
 /// Runs the sink flow, and forwards its events to `tasks`.
 async fn run_flow(
     args: SinkArgs,
+    servers: TargetServers,
     mut events: mpsc::Receiver<SinkEvent>,
     tasks: ActorRef<TasksMsg>,
     stop: CancellationToken,
 ) -> Result<(), FlowError> {
     let job = args.request.job.clone();
-    let mut flow = std::pin::pin!(targets::run_sink(args, stop));
+    let mut flow = std::pin::pin!(targets::run_sink(args, servers, stop));
     loop {
         tokio::select! {
             biased;
@@ -78,6 +81,7 @@ impl LocalSink {
         mut start: StartSink,
         old: Option<Self>,
         me: &PeerContext,
+        jobs: &JobTable,
         tasks: &ActorRef<TasksMsg>,
     ) -> Result<Self, ActorProcessingErr> {
         let published = old.as_ref().and_then(|old| old.published.clone());
@@ -94,7 +98,7 @@ impl LocalSink {
             .chain(start.last.clone());
         let last = known.max_by_key(|last| last.at_ms);
         let lag_before = me.view().observed_lags.lag_ms(&start.job, last.as_deref(), me.wall_ms());
-        let choose_source = source_chooser(live_out.clone(), me.roster());
+        let choose_source = source_chooser(live_out.clone(), me.roster(), jobs.clone());
         let flow = SinkArgs {
             request: AcquireRequest {
                 epoch_seen: start.epoch_seen,
@@ -130,7 +134,7 @@ impl LocalSink {
             tasks: tasks.clone(),
         };
         let stop = CancellationToken::new();
-        let flow = Box::pin(run_flow(flow, events, tasks.clone(), stop.clone()));
+        let flow = Box::pin(run_flow(flow, me.targets().clone(), events, tasks.clone(), stop.clone()));
         let (actor, _) = TaskActor::spawn_linked(None, task, (flow, stop), tasks.get_cell()).await?;
         if let Some(old) = &old {
             let newest = old.errors.last().map_or("none", |error| error.class.as_str());

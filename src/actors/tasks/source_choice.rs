@@ -4,9 +4,13 @@
 
 use std::sync::Arc;
 
+use itertools::Itertools;
 use tokio::sync::watch;
 
+use crate::actors::job_table::table::JobTable;
+use crate::actors::job_table::view::TableView;
 use crate::core::ids::NodeId;
+use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
 use crate::core::placement::ranking::{Outcome, RankContext, rank_with};
@@ -14,7 +18,11 @@ use crate::flow::sink::task::{ChooseSource, SourceMonitor, SourcePeer};
 
 /// Returns a function that chooses the highest-ranked eligible peer for the job's current spec. Peers in its `avoid` argument
 /// rank last.
-pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
+pub(crate) fn source_chooser(
+    spec: watch::Receiver<Arc<JobSpec>>,
+    roster: watch::Receiver<Arc<Roster>>,
+    jobs: JobTable,
+) -> ChooseSource {
     Arc::new(move |avoid: &[NodeId]| {
         let spec = spec.borrow().clone();
         let roster = roster.borrow().clone();
@@ -22,6 +30,7 @@ pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch:
         let now = RankContext {
             avoid,
             other: roster.iter().find(|member| member.is_self),
+            readers: &readers(&spec, &jobs.view()),
             ..RankContext::default()
         };
         let ranking = rank_with(&spec, Task::Source, &roster, now);
@@ -37,6 +46,18 @@ pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch:
         });
         chosen.ok_or_else(|| ranking.unplaced_reason(Task::Source))
     })
+}
+
+/// Returns the peers that read the job's source for other jobs with the same connection settings.
+fn readers(spec: &JobSpec, table: &TableView) -> Vec<NodeId> {
+    let own = serde_json::to_value(&spec.source.endpoint).unwrap_or_default();
+    let reader = |record: &Arc<JobRecord>| {
+        let claim = record.claim.as_ref().filter(|claim| !claim.is_released)?;
+        let (_, newest) = record.newest_spec()?;
+        let is_same = record.name != spec.name && record.holds.is_empty() && newest.spec["source"]["endpoint"] == own;
+        claim.source.clone().filter(|_| is_same)
+    };
+    table.records().filter_map(reader).unique().collect()
 }
 
 /// Returns a function that monitors the chosen source peer. Its future completes when the source task should move, because that

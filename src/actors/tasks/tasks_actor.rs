@@ -74,7 +74,7 @@ impl TasksState {
         }
         let job = start.job.clone();
         let old = self.sinks.remove(&name);
-        let sink = LocalSink::start(start, old, &self.me, myself).await?;
+        let sink = LocalSink::start(start, old, &self.me, &self.jobs, myself).await?;
         info!(job = %job, "sink task started");
         self.sinks.insert(name, sink);
         Ok(())

@@ -80,12 +80,8 @@ pub(crate) fn schedule(
 /// effect may free a unique value, or may free a key that equals a different key under the column's collation.
 fn is_confined_to_keys(effect: &TableEffect, table: &GroupTable) -> Result<bool, RowError> {
     let schema = &table.schema;
-    if schema.map.as_ref().is_some_and(|map| map.merge) {
+    if schema.map.as_ref().is_some_and(|map| map.merge) || !effect.in_order.is_empty() {
         return Ok(false);
-    }
-    if !effect.in_order.is_empty() {
-        let is_insert = |change: &Change| matches!(change, Change::Insert { .. });
-        return Ok(schema.key.is_none() && effect.in_order.iter().all(is_insert));
     }
     if !schema.has_secondary_unique && KeyOrder::of(schema) == KeyOrder::Rust {
         return Ok(true);
@@ -144,7 +140,7 @@ fn split<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{insert, row, table_with_key};
+    use crate::core::apply::net_effect::tests::{row, table_with_key};
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     fn effect(deletes: &[i32], updates: &[i32], inserts: &[i32]) -> TableEffect {
@@ -209,7 +205,7 @@ mod tests {
             key: None,
             ..table_with_key()
         };
-        let inserting = in_order(insert(1, 0));
+        let inserting = effect(&[], &[], &[1]);
         assert!(after(&table, inserting.clone(), &inserting).late.is_empty());
         assert!(after(&table, in_order(delete(1)), &inserting).early.is_empty());
         assert!(after(&table, inserting, &in_order(delete(1))).early.is_empty());

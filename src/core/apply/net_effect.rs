@@ -63,8 +63,8 @@ pub struct TableEffect {
     /// Whether some of these updates may leave their row unchanged, because merged updates cancel out or JSON differs only in
     /// its encoding. If so, a SQL statement's affected-row count does not show whether the rows existed.
     pub is_uncountable: bool,
-    /// Changes that are applied one by one, in source order, after the folded changes above. These are a keyless table's
-    /// changes, cascading changes, and everything from the first unfoldable change onward.
+    /// Changes that are applied one by one, in source order, after the folded changes above. These are cascading
+    /// changes, and everything from the first unfoldable change onward, such as an update or delete in a keyless table.
     pub in_order: Vec<Change>,
 }
 
@@ -107,6 +107,8 @@ struct TableFold {
     table: std::sync::Arc<GroupTable>,
     changes: Vec<KeyChange>,
     change_of: HashMap<Key, usize>,
+    /// For a keyless table, the rows that were inserted before any other change.
+    appended: Vec<Row>,
     in_order: Vec<Change>,
     /// Whether partial images are merged.
     is_folded: bool,
@@ -158,6 +160,7 @@ impl NetEffect {
             table: std::sync::Arc::clone(table),
             changes: Vec::new(),
             change_of: HashMap::new(),
+            appended: Vec::new(),
             in_order: Vec::new(),
             is_folded: tables.is_folded(id),
             is_uncountable: false,
@@ -178,7 +181,10 @@ impl NetEffect {
 impl TableFold {
     fn push(&mut self, change: Change) -> Result<(), FoldError> {
         if self.table.schema.key.is_none() || !self.in_order.is_empty() {
-            self.in_order.push(change);
+            match change {
+                Change::Insert { after, .. } if self.in_order.is_empty() => self.appended.push(after),
+                change => self.in_order.push(change),
+            }
             return Ok(());
         }
         match change {
@@ -353,6 +359,7 @@ impl TableFold {
         if KeyOrder::of(schema) == KeyOrder::Rust {
             self.changes.sort_by(|a, b| compare(schema, &a.key, &b.key));
         }
+        effect.inserts = self.appended;
         effect.in_order = self.in_order;
         effect.is_uncountable = self.is_uncountable;
         let columns = self.table.layout.columns();
@@ -513,8 +520,10 @@ pub(crate) mod tests {
             key: None,
             ..table_with_key()
         });
-        let changes = [insert(1, 1), insert(1, 1), delete(1, 1)];
-        assert_eq!(fold_of(&tables, &changes).in_order, changes);
+        let changes = [insert(1, 1), insert(1, 1), delete(1, 1), insert(2, 1)];
+        let effect = fold_of(&tables, &changes);
+        assert_eq!(effect.inserts, [row(1, 1), row(1, 1)]);
+        assert_eq!(effect.in_order, changes[2..]);
     }
 
     #[test]

@@ -170,7 +170,12 @@ mod tests {
 
     #[test]
     fn keyless_table_is_reported_with_row_count() {
-        let found = reported(vec![insert(1, 1), insert(0, 1), insert(1, 1)]);
+        assert_eq!(reported(vec![insert(1, 1), insert(1, 1)]), [], "inserts are batched");
+        let delete = Change::Delete {
+            table: SchemaId(1),
+            before: row(1, 1),
+        };
+        let found = reported(vec![delete, insert(0, 1), insert(1, 1)]);
         assert_eq!(found, [("log".into(), Reason::NoKey, 2)]);
     }
 

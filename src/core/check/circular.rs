@@ -43,7 +43,7 @@ pub struct Upstream {
     pub writer: OverlappingTable,
     /// `server_uuid` of that job's source.
     pub source_uuid: String,
-    /// Whether that job has a connected session.
+    /// Whether that job has a live owner.
     pub is_running: bool,
 }
 

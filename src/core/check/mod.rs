@@ -2,6 +2,7 @@
 
 pub(crate) mod circular;
 pub mod cluster;
+pub(crate) mod connections;
 pub mod finding;
 pub mod grants;
 pub mod guard_context;

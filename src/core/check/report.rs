@@ -69,12 +69,29 @@ pub struct CheckRequest {
     /// The replica server ids with which the job would read the binlog. Set only for `CheckPart::Source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaIds>,
+    /// The cluster's other jobs on the server that is being checked.
+    #[serde(default, skip_serializing_if = "OtherJobs::is_none")]
+    pub other_jobs: OtherJobs,
     /// The job's tables; only with `CheckPart::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<JobTableInfo>,
     /// The jobs that the findings may name.
     #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
     pub visible: JobPattern,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherJobs {
+    /// The number of jobs whose source or target is the server.
+    pub on_server: u64,
+    /// The number of those that log in with the same account.
+    pub of_account: u64,
+}
+
+impl OtherJobs {
+    fn is_none(&self) -> bool {
+        self.on_server == 0
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +133,7 @@ impl CheckRequest {
             rings: Vec::new(),
             guarded: Vec::new(),
             replica: None,
+            other_jobs: OtherJobs::default(),
             own: Vec::new(),
             visible: JobPattern::default(),
         }

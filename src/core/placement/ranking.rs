@@ -3,7 +3,8 @@
 //! A pure function of one roster, so peers with the same roster compute the same ranking. If rosters differ, the worst outcome is
 //! that a peer loses a race for the fence. Used by `actors::placement::placement_actor` for sinks, by the sink's owner for the
 //! source, and by `status` for the table of reasons. Recent failures are passed in as a list, so no clock is needed. Constraints,
-//! missing secrets and cut links exclude peers, preferences order them (affinity, then spread), and a rendezvous hash breaks ties.
+//! missing secrets and cut links exclude peers, preferences order them (affinity, then spread, then a binlog dump that can be
+//! shared), and a rendezvous hash breaks ties.
 
 use std::cmp::Reverse;
 
@@ -136,6 +137,8 @@ pub(crate) struct RankContext<'a> {
     pub running: Option<&'a NodeId>,
     /// When ranking for the source, the peer that runs the sink. `None` when ranking for the sink, which is placed first.
     pub other: Option<&'a Member>,
+    /// When ranking for the source, the peers that already read it with the same login for other jobs.
+    pub readers: &'a [NodeId],
 }
 
 pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
@@ -156,16 +159,21 @@ pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: 
         exclude_unpairable(spec, &rules, roster, context, &mut judged);
     }
     let chosen = pinned_peer(spec, task, roster, &mut judged);
+    // Jobs with the same source rank the peers alike, so that they share a binlog dump even if they all start at once.
+    let hash_key = match task {
+        Task::Source => format!("{}@{}", spec.source.endpoint.user, address(&spec.source.endpoint)),
+        Task::Sink => spec.name.0.clone(),
+    };
     let mut ranking = Ranking::default();
     let mut order = Vec::new();
     for ((member, facts), (verdict, rule)) in roster.iter().zip(&facts).zip(judged) {
-        let score = score(&spec.name.0, task, member);
+        let score = score(&hash_key, task, member);
         let preference = scorer.score(facts);
         if may_run(verdict) {
             let is_avoided = context.avoid.contains(&member.id);
             order.push((
                 (is_avoided, chosen != Some(&member.id)),
-                Reverse((preference, score)),
+                Reverse((preference, context.readers.contains(&member.id), score)),
                 member.id.clone(),
             ));
         }
@@ -180,7 +188,7 @@ pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], context: 
         });
     }
     order.sort();
-    ranking.eligible = order.into_iter().map(|(_, Reverse((_, score)), id)| (id, score)).collect();
+    ranking.eligible = order.into_iter().map(|(_, Reverse((_, _, score)), id)| (id, score)).collect();
     if ranking.eligible.is_empty() {
         let dead = roster
             .iter()
@@ -453,9 +461,9 @@ fn first_violation(rules: &[Result<Rule, String>], attributes: &Attributes) -> O
 /// integer arithmetic gives the same result in every build, and a peer that joins or leaves moves only its own tasks. One SHA-256
 /// digest seeds splitmix64, which draws the tickets. Computing a digest for each ticket would dominate the cost of ranking a
 /// thousand jobs after a roster change.
-fn score(job: &str, task: Task, member: &Member) -> u64 {
+fn score(key: &str, task: Task, member: &Member) -> u64 {
     let weight = member.capacity.clamp(1, WEIGHT_MAX);
-    let seed = hash64(&[job.as_bytes(), task.as_str().as_bytes(), member.id.0.as_bytes()]);
+    let seed = hash64(&[key.as_bytes(), task.as_str().as_bytes(), member.id.0.as_bytes()]);
     (1..=u64::from(weight)).map(|n| ticket(seed, n)).max().unwrap_or_default()
 }
 

@@ -216,9 +216,8 @@ fn full_peer_keeps_its_running_task() {
     full.tasks = TaskCounts { source: 0, sink: 8 };
     let running = full.id.clone();
     let context = RankContext {
-        avoid: &[],
         running: Some(&running),
-        other: None,
+        ..RankContext::default()
     };
     assert_eq!(
         rank_with(&spec("orders"), Task::Sink, &[full.clone()], context).rank_of(&running),

@@ -75,8 +75,9 @@ pub struct TransactionId {
     pub source: SourceId,
     /// The transaction's sequence number, starting at 1.
     pub number: u64,
-    /// The count of unused sequence numbers immediately before and after `number`. They are added to a set together with the
-    /// GTID, so that applied transactions form one contiguous interval. Padding is not part of the GTID's identity.
+    /// The count of sequence numbers immediately before and after `number` that are unused, or whose transactions do not concern
+    /// the job. They are added to a set together with the GTID, so that applied transactions form one contiguous interval.
+    /// Padding is not part of the GTID's identity.
     pub padding: (u64, u64),
 }
 
@@ -159,6 +160,17 @@ impl TransactionId {
         {
             self.padding.1 = next.number.saturating_sub(self.number + 1);
         }
+    }
+
+    /// Whether `next` begins right after this transaction, including the padding of both.
+    pub(crate) fn is_followed_by(&self, next: &Self) -> bool {
+        self.number + self.padding.1 + 1 == next.number - next.padding.0 && self.source == next.source
+    }
+
+    /// Becomes `next`, with padding that also covers this transaction. Requires `is_followed_by`.
+    pub(crate) fn extend_to(&mut self, next: &Self) {
+        let first = self.number - self.padding.0;
+        (self.number, self.padding) = (next.number, (next.number - first, next.padding.1));
     }
 
     /// Validates a GTID that was not parsed from text.

@@ -34,7 +34,7 @@ use crate::core::table::schema::TableName;
 use crate::flow::byte_channel::Depth;
 use crate::flow::sink::series::SinkSeries;
 use crate::flow::sink::verify_feed::VerifyFeed;
-use crate::timer::ticker;
+use crate::timer::aligned_ticker;
 
 /// The lag above which the copy pauses, so that streamed changes take priority. A limit near one second would let the copy stall
 /// itself: the lag is measured once a second, and chunks in flight add to it.
@@ -84,6 +84,7 @@ struct State {
     /// Time of the last progress: a commit, or an applied part of a large transaction.
     moved_at: Duration,
     causes: BTreeMap<StallSource, Redactable>,
+    is_resync_pending: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
     uncommitted: Option<(TransactionSet, Duration)>,
@@ -286,6 +287,11 @@ impl SinkMeter {
         state.set_phase();
     }
 
+    /// Records whether the stream has yet to begin a requested resynchronization. Until it has, the job is not up to date.
+    pub(crate) fn set_resync_pending(&self, is_pending: bool) {
+        self.state.lock().is_resync_pending = is_pending;
+    }
+
     /// Records the scope that was used to create and copy the target's tables.
     pub fn scope(&self, scope: Option<&JobScope>) {
         self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
@@ -407,7 +413,10 @@ impl SinkMeter {
             (status.reason, status.reason_code) = (Some(cause), None);
         }
         status.is_stalled = status.reason.is_some() || state.is_stalled(now);
-        status.caught_up = status.phase == SinkPhase::Streaming && state.causes.is_empty() && state.lag.is_caught_up(now);
+        status.caught_up = status.phase == SinkPhase::Streaming
+            && !state.is_resync_pending
+            && state.causes.is_empty()
+            && state.lag.is_caught_up(now);
         self.feed.set_caught_up(status.caught_up);
         status
     }
@@ -415,7 +424,7 @@ impl SinkMeter {
     /// Publishes the status and metrics of `task` until `stop`, and then one last time.
     pub async fn publish(&self, task: &str, status: &watch::Sender<SinkStatus>, stop: CancellationToken) {
         let mut series = SinkSeries::new(task);
-        let mut tick = ticker(PUBLISH_INTERVAL);
+        let mut tick = aligned_ticker(PUBLISH_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,

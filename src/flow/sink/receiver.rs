@@ -27,7 +27,7 @@ use crate::flow::error::FlowError;
 use crate::flow::sink::SinkFeedback;
 use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::window_budget::WindowShare;
-use crate::timer::ticker;
+use crate::timer::aligned_ticker;
 use crate::transport::stream::{FrameReceiver, FrameSender};
 use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch, item_bytes};
 use crate::wire::error::WireError;
@@ -104,8 +104,9 @@ pub async fn run(mut args: ReceiverArgs) -> Result<Infallible, FlowError> {
 }
 
 async fn sample_queue(items: &ByteSender<ReceivedItem>, meter: &SinkMeter) -> Infallible {
+    let mut ticks = aligned_ticker(SAMPLE_QUEUE_INTERVAL);
     loop {
-        tokio::time::sleep(SAMPLE_QUEUE_INTERVAL).await;
+        ticks.tick().await;
         meter.queued(items.depth());
     }
 }
@@ -258,7 +259,7 @@ async fn acknowledge(
     let mut durable_seq = 0;
     let mut sent_rate = None;
     let mut is_copy_held = false;
-    let mut polls = ticker(COPY_POLL_INTERVAL);
+    let mut polls = aligned_ticker(COPY_POLL_INTERVAL);
     let mut sent_at = Instant::now();
     let is_applier_gone = |_| FlowError::StageEnded(crate::flow::byte_channel::ChannelClosed);
     loop {

@@ -59,6 +59,7 @@ pub(crate) async fn run<S: Sink>(
     let recorded = sink.progress().scope.as_deref().filter(|_| !sink.progress().is_fresh());
     let present = recorded.unwrap_or(&scope).clone();
     let next_scope = Some(scope.clone()).filter(|next| *next != present);
+    meter.set_resync_pending(scope.resyncs() != present.resyncs());
     let spec = match &next_scope {
         Some(_) => Arc::new(asked.with_scope(&present)),
         None if sink.progress().is_fresh() && args.may_recover() => Arc::new(asked.for_recovery()),

@@ -8,27 +8,57 @@ use crate::core::job::spec::JobSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::{Session, text_of};
 
-/// Returns the findings on binlog coverage for `peer check`. Requires REPLICATION CLIENT.
-pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<[Finding; 2], Error> {
-    let marks = spec.has_loop_guard().then(|| spec.sink.meta_schema());
-    let settings = read(session, marks.is_some()).await?;
-    let mut schemas = Vec::new();
-    if !settings.binlog_filter.is_empty() {
-        let wanted = spec.scope().selector();
-        schemas = session.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA").await?;
-        schemas.retain(|schema: &String| wanted.has_schema(schema) && schema != spec.sink.meta_schema());
-    }
-    Ok(settings.findings(&schemas, marks))
+/// A server's log settings, which any number of jobs can be checked against.
+#[derive(Clone, Debug)]
+pub(crate) struct LogCoverage {
+    /// `None` if the jobs ignore the binary log.
+    settings: Option<LogSettings>,
+    /// The server's schemas; empty if the binary log has no filter.
+    schemas: Vec<String>,
 }
 
-/// Fails unless the binary log holds every change that the job needs.
-pub(crate) async fn require(session: &mut Session, spec: &JobSpec) -> Result<(), Error> {
-    if session.ignores_binlog() {
-        return Ok(());
+impl LogCoverage {
+    /// Requires REPLICATION CLIENT.
+    pub(crate) async fn read(session: &mut Session, has_loop_guard: bool) -> Result<Self, Error> {
+        if session.ignores_binlog() {
+            let schemas = Vec::new();
+            return Ok(Self { settings: None, schemas });
+        }
+        let settings = read(session, has_loop_guard).await?;
+        let schemas = if settings.binlog_filter.is_empty() {
+            Vec::new()
+        } else {
+            session.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA").await?
+        };
+        let settings = Some(settings);
+        Ok(Self { settings, schemas })
     }
-    let mut findings = check(session, spec).await?.into_iter();
-    let failed = findings.find(|finding| finding.severity == Severity::Fail);
-    failed.map_or(Ok(()), |finding| Err(Error::refused(finding.fault())))
+
+    /// Returns the findings for `peer check`.
+    pub(super) fn findings(&self, spec: &JobSpec) -> Vec<Finding> {
+        let Some(settings) = &self.settings else { return Vec::new() };
+        let mut schemas = self.schemas.clone();
+        if !schemas.is_empty() {
+            let wanted = spec.scope().selector();
+            schemas.retain(|schema| wanted.has_schema(schema) && schema != spec.sink.meta_schema());
+        }
+        let marks = spec.has_loop_guard().then(|| spec.sink.meta_schema());
+        settings.findings(&schemas, marks).into()
+    }
+
+    /// Fails unless the binary log holds every change that the job needs.
+    pub(crate) fn require(&self, spec: &JobSpec) -> Result<(), Error> {
+        let failed = self
+            .findings(spec)
+            .into_iter()
+            .find(|finding| finding.severity == Severity::Fail);
+        failed.map_or(Ok(()), |finding| Err(Error::refused(finding.fault())))
+    }
+}
+
+/// Like `LogCoverage::require`, with the settings that the server has now.
+pub(crate) async fn require(session: &mut Session, spec: &JobSpec) -> Result<(), Error> {
+    LogCoverage::read(session, spec.has_loop_guard()).await?.require(spec)
 }
 
 async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings, Error> {

@@ -6,6 +6,7 @@
 //! is the part that runs before a new job takes its fence, and `precheck_source_server` the part that its source task repeats.
 
 pub(super) mod access;
+pub(crate) mod connections;
 pub(super) mod log_coverage;
 pub(super) mod other_jobs;
 pub(super) mod pair;
@@ -25,6 +26,7 @@ use crate::core::schema::data_type::DataType;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
+use crate::mysql::preflight::log_coverage::LogCoverage;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
 use crate::mysql::source::replica_set::ReplicaSet;
@@ -75,6 +77,7 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
         findings.push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
         binlog_details(&mut session, spec, &tables.chosen, findings).await?;
     }
+    findings.push(connections::check(&mut session, &grants, "source", &endpoint.user, question.other_jobs).await?);
     source_details(&mut session, spec, &tables, &grants, findings).await?;
     let is_streamed = spec.source.start != StartPoint::SnapshotOnly;
     findings.extend(source_values::check(&mut session, &tables.generated, is_streamed).await?);
@@ -145,7 +148,7 @@ async fn check_source_server(session: &mut Session, spec: &JobSpec, findings: &m
         let has_binlog = position.severity == Severity::Ok;
         findings.push(position);
         if has_binlog {
-            findings.extend(log_coverage::check(session, spec).await?);
+            findings.extend(LogCoverage::read(session, spec.has_loop_guard()).await?.findings(spec));
         }
     }
     Ok(grants)

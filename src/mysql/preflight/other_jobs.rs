@@ -4,6 +4,7 @@
 //! `core::check::circular` uses it to detect replication loops. `peer plan` also calls this module directly.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use crate::core::check::circular::Upstream;
 use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
@@ -14,6 +15,9 @@ use crate::mysql::error::Error;
 use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+
+/// An owner that has no session and has been silent for this long is not running.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Like `on_target`, but opens and closes its own connection.
 ///
@@ -74,11 +78,17 @@ pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Op
             .unwrap_or_default()
         {
             let job = quote::text(&writer.job);
+            let [sessions, progress, fence, heartbeat] =
+                ["session", "progress", "fence", "heartbeat"].map(|table| quote::qualified(schema, table));
+            // A busy owner has a session, and an idle one sends heartbeats.
             let sql = format!(
-                "SELECT p.source_uuid, EXISTS (SELECT 1 FROM {} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.connection_id) \
-                 FROM {} p WHERE p.job = {job} ORDER BY p.incarnation DESC LIMIT 1",
-                quote::qualified(schema, "session"),
-                quote::qualified(schema, "progress")
+                "SELECT p.source_uuid, \
+                 EXISTS (SELECT 1 FROM {sessions} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.connection_id) \
+                 OR EXISTS (SELECT 1 FROM {fence} f LEFT JOIN {heartbeat} b USING (job, incarnation) \
+                 WHERE f.job = p.job AND f.incarnation = p.incarnation AND f.owner_id <> '' \
+                 AND GREATEST(f.acquired_at, p.updated_at, COALESCE(b.sent_at, p.updated_at)) > NOW(6) - INTERVAL {} SECOND) \
+                 FROM {progress} p WHERE p.job = {job} ORDER BY p.incarnation DESC LIMIT 1",
+                SILENCE_MAX.as_secs()
             );
             let (source_uuid, is_running) = session.first::<(String, bool)>(sql).await?.unwrap_or_default();
             found.push(Upstream {

@@ -14,7 +14,7 @@ struct Replica {
     uuid: String,
 }
 
-/// Checks that no other replica uses the job's IDs. Two binlog readers with the same UUID keep disconnecting each other, and two
+/// Checks that no other replica uses the job's IDs. Two binlog readers with the same UUID disconnect each other, and two
 /// with the same server ID cannot be told apart. `is_known` means that the job already exists, so a replica with its UUID is
 /// assumed to be the job's own reader.
 pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: bool) -> Result<Vec<Finding>, Error> {
@@ -26,8 +26,7 @@ pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: boo
         }
         return Ok(vec![REPLICAS.fail(
             format!("a replica already uses the UUID {uuid}, which the job would use to read the binary log"),
-            "no replica with that UUID, because the server disconnects the older of two replicas with the same UUID, so the job \
-             and the replica would reconnect endlessly",
+            "no replica with that UUID, because the server disconnects the older of two replicas with the same UUID",
             "another cluster, whose data_dir was copied from this cluster, runs a job of the same name: stop that job, or rename \
              this job",
         )]);

@@ -52,8 +52,8 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
     let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
-    let coverage = super::log_coverage::check(&mut session, spec).await;
-    findings.extend(coverage.map_err(classify_problem)?);
+    let coverage = super::LogCoverage::read(&mut session, spec.has_loop_guard()).await;
+    findings.extend(coverage.map_err(classify_problem)?.findings(spec));
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session
         .first::<(String, String)>(sql)

@@ -92,8 +92,8 @@ impl CommittedProgress {
         let meta = owner.meta().clone();
         let job = owner.job().clone();
         let epoch = owner.epoch();
-        let progress = progress_store::read(owner.control(), &meta, &job, epoch).await?;
-        let conflicts = conflict_store::recorded(owner.control(), &meta, &job).await?;
+        let progress = progress_store::read(&mut *owner.control().await?, &meta, &job, epoch).await?;
+        let conflicts = conflict_store::recorded(&mut *owner.control().await?, &meta, &job).await?;
         let mut read = Self {
             is_index_due: progress.is_index_due(),
             progress,

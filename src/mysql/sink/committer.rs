@@ -1,10 +1,12 @@
-//! Commits rows and progress atomically on the job's main connection to the target.
+//! Commits rows and progress atomically on the job's main connection to the target. That connection is opened when it is
+//! needed, and closed when the job has been idle for a while.
 //!
 //! After an error with `is_connection_gone`, or a cancelled call, the committer must not be used again. The job is then acquired
 //! again, and progress shows what was committed.
 
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable;
 use tokio::time::Instant;
 
 use crate::core::ids::Seq;
@@ -13,14 +15,17 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress};
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::conflict_store::RecordedConflicts;
+use crate::mysql::sink::ownership::progress_commit::COMMIT_TIMEOUT;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
-use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits};
 
 /// Number of attempts for a transaction that is blocked by locks. Each attempt waits 2 s. A longer block is assumed to need an
 /// operator's attention.
 pub(super) const LOCK_ATTEMPTS: u32 = 5;
 /// Interval between heartbeats during long work. Other peers may take over the job after 3 s without a heartbeat.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Idle time after which the main connection is closed. Opening it again delays the next transaction by a login and a commit.
+const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// What a transaction writes to peer's own tables.
 #[derive(Debug)]
@@ -37,25 +42,33 @@ pub(crate) struct CommitFrame {
 #[derive(Debug)]
 pub struct Committer {
     owner: Owner,
-    session: ApplySession,
+    session: Option<ApplySession>,
     progress: CommittedProgress,
     /// When `keep_alive` last sent a heartbeat.
     heartbeat_at: Instant,
 }
 
 impl Committer {
-    pub(super) fn new(owner: Owner, session: ApplySession, progress: CommittedProgress) -> Self {
+    pub(super) fn new(owner: Owner, progress: CommittedProgress) -> Self {
         Self {
             owner,
-            session,
+            session: None,
             progress,
             heartbeat_at: Instant::now(),
         }
     }
 
     /// Borrows the owner, the main connection and the progress at the same time.
-    pub(super) fn split(&mut self) -> (&mut Owner, &mut ApplySession, &CommittedProgress) {
-        (&mut self.owner, &mut self.session, &self.progress)
+    pub(super) async fn split(&mut self) -> Result<(&mut Owner, &mut ApplySession, &CommittedProgress), Error> {
+        let session = match &mut self.session {
+            Some(session) => session,
+            closed => closed.insert(Box::pin(self.owner.connect()).await?),
+        };
+        Ok((&mut self.owner, session, &self.progress))
+    }
+
+    pub(super) fn owner_and_progress(&mut self) -> (&mut Owner, &CommittedProgress) {
+        (&mut self.owner, &self.progress)
     }
 
     pub(super) fn owner_ref(&self) -> &Owner {
@@ -66,18 +79,50 @@ impl Committer {
         &mut self.owner
     }
 
-    pub(crate) fn session(&mut self) -> &mut ApplySession {
-        &mut self.session
+    /// Returns the main connection, and opens it if necessary.
+    pub(crate) async fn session(&mut self) -> Result<&mut ApplySession, Error> {
+        Ok(self.split().await?.1)
+    }
+
+    pub(crate) async fn limits(&mut self) -> Result<StatementLimits, Error> {
+        Ok(self.session().await?.limits())
+    }
+
+    /// Rolls back the open transaction, if any.
+    pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
+        match &mut self.session {
+            Some(session) => session.rollback().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Closes the main connection if it has been idle for a while. No transaction may be open.
+    pub(super) async fn close_idle(&mut self) -> Result<(), Error> {
+        match self.session.take_if(|session| session.idle_time() > IDLE_MAX) {
+            Some(session) => self.owner.close_session(session.into_session()).await,
+            None => Ok(()),
+        }
     }
 
     /// Runs a statement on the session that applies rows.
     pub(crate) async fn execute(&mut self, sql: &str) -> Result<u64, Error> {
-        self.session.session().execute(sql).await
+        self.session().await?.session().execute(sql).await
     }
 
-    /// Switches to another connection, and returns the previous one.
-    pub(crate) fn replace_session(&mut self, session: ApplySession) -> ApplySession {
-        std::mem::replace(&mut self.session, session)
+    /// Lends the main connection to another task. `restore_session` must be called before anything else is written.
+    pub(super) async fn take_session(&mut self) -> Result<ApplySession, Error> {
+        match self.session.take() {
+            Some(session) => Ok(session),
+            None => self.owner.connect().await,
+        }
+    }
+
+    pub(super) fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    pub(super) fn restore_session(&mut self, session: ApplySession) {
+        self.session = Some(session);
     }
 
     pub(crate) fn committed(&self) -> &CommittedProgress {
@@ -89,19 +134,24 @@ impl Committer {
     }
 
     /// Sends a heartbeat if one is due. Called during long-running work, when the applier cannot run its periodic maintenance.
-    pub(super) async fn keep_alive(&mut self) -> Result<(), Error> {
+    pub(super) fn keep_alive(&mut self) -> Result<(), Error> {
         if self.heartbeat_at.elapsed() >= HEARTBEAT_INTERVAL {
             self.heartbeat_at = Instant::now();
-            self.owner.send_heartbeat().await?;
+            self.owner.send_heartbeat();
         }
-        Ok(())
+        self.check_tenure()
+    }
+
+    /// See [`Owner::check_tenure`].
+    pub fn check_tenure(&self) -> Result<(), Error> {
+        self.owner.check_tenure(self.progress.get().seq)
     }
 
     /// Waits for `work`, which runs on another session and may take hours, and sends heartbeats meanwhile.
     pub(crate) async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
         let mut work = std::pin::pin!(work);
         loop {
-            self.keep_alive().await?;
+            self.keep_alive()?;
             if let Ok(done) = tokio::time::timeout(HEARTBEAT_INTERVAL / 4, &mut work).await {
                 return Ok(done);
             }
@@ -127,7 +177,7 @@ impl Committer {
     /// If the job has a loop guard, writes the origin mark at the start of the transaction.
     pub(crate) async fn write_origin_mark(&mut self, next: &NextProgress) -> Result<(), Error> {
         match self.progress.origin_mark(&self.owner, next) {
-            Some(mark) => self.session.session().execute(mark).await.map(drop),
+            Some(mark) => self.execute(&mark).await.map(drop),
             None => Ok(()),
         }
     }
@@ -137,6 +187,26 @@ impl Committer {
         match self.try_commit(&[], inside, next, commit_us).await {
             Ok(seq) => Ok(seq),
             Err(failure) => Err(self.owner.explain(failure, &[]).await),
+        }
+    }
+
+    /// Commits a position that needs no rows to be written. If nothing else must be recorded, this is a single statement on a control
+    /// session, so that a job keeps no connection for the transactions of other jobs.
+    pub(super) async fn commit_position(&mut self, next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
+        let frame = self.commit_frame(&next, commit_us);
+        if !frame.inside.is_empty() {
+            return self.commit(&[], next, commit_us).await;
+        }
+        let mut control = self.owner.control().await?;
+        let updating = control.with_timeout(COMMIT_TIMEOUT, "the commit of a group", async |conn| {
+            conn.query_drop(&frame.progress).await
+        });
+        let updated = updating.await;
+        drop(control);
+        match updated {
+            Ok(()) => Ok(self.confirm(next)),
+            Err(error) if error.is_lock_conflict() => self.commit(&[], next, commit_us).await,
+            Err(error) => Err(self.owner.explain(GroupFailure::Commit(error), &[]).await),
         }
     }
 
@@ -159,7 +229,7 @@ impl Committer {
             if !statements.is_empty() {
                 self.write_origin_mark(&next).await.map_err(GroupFailure::Other)?;
             }
-            match self.session.commit(statements, &inside, &progress).await {
+            match self.session().await?.commit(statements, &inside, &progress).await {
                 Ok(()) => return Ok(self.progress.commit(next, conflicts)),
                 Err(failure) if tries < LOCK_ATTEMPTS && failure.error().is_some_and(Error::is_lock_conflict) => {}
                 Err(failure) => return Err(failure),
@@ -176,14 +246,14 @@ impl Committer {
     ) -> Result<Seq, GroupFailure> {
         let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
         let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
-        self.session.commit_open(&inside, &progress).await?;
+        self.session().await?.commit_open(&inside, &progress).await?;
         Ok(self.progress.commit(next, recorded))
     }
 
     /// Runs `DELETE FROM rows`, and commits progress in the same transaction.
     pub(crate) async fn commit_deleting(&mut self, rows: &str, next: NextProgress) -> Result<Seq, Error> {
         let deleted = match self.write_origin_mark(&next).await {
-            Ok(()) => self.session.delete_all(rows).await,
+            Ok(()) => self.session().await?.delete_all(rows).await,
             Err(error) => Err(error),
         };
         match deleted {
@@ -207,16 +277,18 @@ impl Committer {
     /// Rolls back a transaction that spans several calls, and returns the cause of its failure.
     pub(crate) async fn abort(&mut self, failure: GroupFailure) -> Error {
         if !failure.error().is_some_and(Error::is_connection_gone)
-            && let Err(error) = self.session.rollback().await
+            && let Err(error) = self.rollback().await
         {
             return error;
         }
         self.owner.explain(failure, &[]).await
     }
 
-    /// Closes the connection that writes rows. The caller must still release or close the owner.
+    /// Closes the connection that writes rows. The caller may still release the owner.
     pub(crate) async fn close(self) -> Owner {
-        self.session.close().await;
+        if let Some(session) = self.session {
+            session.close().await;
+        }
         self.owner
     }
 }

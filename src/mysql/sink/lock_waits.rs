@@ -1,18 +1,17 @@
 //! Finds the session whose locks on the target block a job, for display in the job's status.
 //!
 //! `flow::sink::task` runs this concurrently with the sink. It polls only while the sink has work but commits nothing. It uses
-//! its own connection and a short time limit, so as not to burden a struggling server. It only reports the blocking session and
+//! a control session and a short time limit, so as not to burden a struggling server. It only reports the blocking session and
 //! never kills it.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use itertools::Itertools;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::core::ids::JobId;
-use crate::core::job::spec::MysqlSink;
 use crate::core::job::status::{LockHolder, LockWait};
 use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::mysql::activity::{self, Process};
@@ -21,9 +20,11 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session::blocked_commit;
+use crate::mysql::sink::target_server::TargetSpec;
+use crate::timer::aligned_ticker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for a query. The server itself aborts a query of the lock tables after half this time.
+/// Timeout for the queries of one poll. The server itself aborts a query of the lock tables after half this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive polls that must find no lock holder before the reported holder is cleared. One poll is not enough,
 /// because a row statement times out after 2 s and is not waiting until it is retried.
@@ -35,33 +36,28 @@ const HOLDER: &str = "CAST(holder.PROCESSLIST_ID AS UNSIGNED), COALESCE(holder.P
     COALESCE(UPPER(SUBSTRING_INDEX(LEFT(TRIM(holder.PROCESSLIST_INFO), 20), ' ', 1)), '')";
 
 /// Reports to `meter` which session holds the locks that block the job.
-pub(crate) async fn watch(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
+pub(crate) async fn watch(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
     let mut watch = LockWatch {
         spec,
         job,
-        session: None,
-        misses: 0,
+        misses: MISSES_MAX,
         reported: None,
     };
+    let mut ticks = aligned_ticker(POLL_INTERVAL);
     loop {
-        sleep(POLL_INTERVAL).await;
+        ticks.tick().await;
         if meter.is_waiting_for_target() {
             watch.inspect(meter).await;
-        } else if watch.session.is_some() {
+        } else {
             meter.set_cause(StallSource::Target, None);
             watch.missed(meter);
-            if watch.misses >= MISSES_MAX {
-                watch.end().await;
-            }
         }
     }
 }
 
 struct LockWatch<'a> {
-    spec: &'a MysqlSink,
+    spec: &'a TargetSpec,
     job: &'a JobId,
-    /// Open only while the job may be blocked.
-    session: Option<Session>,
     misses: u32,
     /// The blocking session that was last reported in the log.
     reported: Option<u64>,
@@ -69,13 +65,10 @@ struct LockWatch<'a> {
 
 impl LockWatch<'_> {
     async fn inspect(&mut self, meter: &SinkMeter) {
-        let found = match self.find(meter).await {
-            Ok(found) => found,
-            Err(error) => {
-                debug!(job = %self.job, %error, "cannot inspect the locks on the target");
-                self.session = None;
-                return;
-            }
+        let found = match timeout(RESPONSE_TIMEOUT, self.find(meter)).await {
+            Ok(Ok(found)) => found,
+            Ok(Err(error)) => return debug!(job = %self.job, %error, "cannot inspect the locks on the target"),
+            Err(_) => return debug!(job = %self.job, "cannot inspect the locks on the target in time"),
         };
         let Some(wait) = found else { return self.missed(meter) };
         self.misses = 0;
@@ -89,27 +82,16 @@ impl LockWatch<'_> {
 
     /// Records a poll that found no lock holder. Only several such polls in a row are conclusive.
     fn missed(&mut self, meter: &SinkMeter) {
-        self.misses += 1;
-        if self.misses >= MISSES_MAX {
+        self.misses = MISSES_MAX.min(self.misses + 1);
+        if self.misses == MISSES_MAX {
+            self.reported = None;
             meter.lock_wait(None);
         }
     }
 
-    async fn end(&mut self) {
-        if let Some(session) = self.session.take() {
-            session.close().await;
-        }
-        (self.misses, self.reported) = (0, None);
-    }
-
     async fn find(&mut self, meter: &SinkMeter) -> Result<Option<LockWait>, Error> {
-        if self.session.is_none() {
-            let mut session = Session::connect(&self.spec.endpoint).await?;
-            session.set_call_limit(RESPONSE_TIMEOUT);
-            self.session = Some(session);
-        }
-        let Some(session) = &mut self.session else { return Ok(None) };
-        let job_rows = Meta::new(&self.spec.meta_schema).job_rows("session", self.job);
+        let session = &mut *self.spec.pool().borrow().await?;
+        let job_rows = Meta::new(&self.spec.sink().meta_schema).job_rows("session", self.job);
         let own = format!("SELECT connection_id FROM {job_rows}");
         let own_ids = session.rows::<u64>(own).await?;
         if own_ids.is_empty() {

@@ -1,4 +1,4 @@
-//! The applier's periodic work: keeping connections alive, sending heartbeats and checking for new triggers.
+//! The applier's periodic work: closing idle connections, sending heartbeats and checking for new triggers.
 //!
 //! `applier` runs it between items and while it waits.
 
@@ -9,19 +9,18 @@ use tokio::time::{Instant, sleep_until};
 use crate::flow::sink::meter::SinkMeter;
 use crate::mysql::error::Error;
 use crate::mysql::sink::target::Target;
+use crate::timer::next_aligned;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks that the connections of an idle job still work.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between heartbeats while nothing is committed. Other peers may take over the job after 3 s without a heartbeat.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// A heartbeat is sent at the first poll after this long without a commit or a heartbeat, which is every 2 s for an idle job. Other
+/// peers may take over the job after 3 s.
+const QUIET_MAX: Duration = Duration::from_millis(1500);
 /// Interval between checks for newly created triggers (a guess). Each check is one query.
 const TRIGGERS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     due_at: Instant,
-    pinged_at: Instant,
     triggers_at: Instant,
     heartbeat_at: Instant,
 }
@@ -30,8 +29,7 @@ impl Default for Maintenance {
     fn default() -> Self {
         let now = Instant::now();
         Self {
-            due_at: now + POLL_INTERVAL,
-            pinged_at: now,
+            due_at: next_aligned(POLL_INTERVAL),
             triggers_at: now,
             heartbeat_at: now,
         }
@@ -56,18 +54,15 @@ impl Maintenance {
     /// Runs the maintenance that is due. `is_between` means that nothing is in flight and no transaction is open.
     pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
         let now = Instant::now();
-        self.due_at = now + POLL_INTERVAL;
+        self.due_at = next_aligned(POLL_INTERVAL);
         meter.set_writer_limit(target.queue().writer_limit());
-        if now - self.pinged_at >= PING_INTERVAL {
-            target.ping().await?;
-            self.pinged_at = now;
-        }
+        target.maintain(is_between).await?;
         if is_between && now - self.triggers_at >= TRIGGERS_INTERVAL {
             target.table_manager().check_triggers().await?;
             self.triggers_at = now;
         }
-        if now - self.heartbeat_at >= HEARTBEAT_INTERVAL && meter.is_source_healthy() {
-            target.committer().owner().send_heartbeat().await?;
+        if now - self.heartbeat_at >= QUIET_MAX && meter.is_source_healthy() {
+            target.committer().owner().send_heartbeat();
             self.heartbeat_at = now;
         }
         Ok(())

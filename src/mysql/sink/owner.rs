@@ -1,55 +1,63 @@
 //! The owner of a job on its target: the epoch that it holds, and the sessions that it has opened.
 //!
-//! `target` creates the owner, and all code that writes uses it. Every session is opened here and registered before its first
-//! use, so that the next owner can kill it (docs/algorithms/fenced-commit.md). The control session works on the meta tables and
-//! never writes replicated rows.
+//! `target` creates the owner, and all code that writes uses it. Every session that writes rows or definitions is opened here
+//! and registered before its first use, so that the next owner can kill it (docs/algorithms/fenced-commit.md). Control sessions are
+//! borrowed from a pool, and hold no lock when they are returned.
 
-use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
-use crate::core::job::spec::{DatabaseSpec, MysqlSink};
+use std::sync::Arc;
+
+use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
+use crate::core::job::spec::address;
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
+use crate::core::redactable::Redactable;
 use crate::core::stream::origin::Origin;
 use crate::mysql::error::Error;
+use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::heartbeats::Tenure;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
-use crate::mysql::sink::ownership::progress_store::heartbeat_statement;
 use crate::mysql::sink::ownership::{fence, registered_session};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::session_pool::PooledSession;
 use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::target_server::TargetSpec;
 
 /// The current owner of a job, until another owner takes the fence.
 #[derive(Debug)]
 pub struct Owner {
-    control: Session,
+    target: TargetSpec,
+    tenure: Arc<Tenure>,
+    server_uuid: String,
+    flavor: Flavor,
     meta: Meta,
     job: JobId,
     epoch: Epoch,
     previous_crashes: u32,
-    endpoint: DatabaseSpec,
-    has_loop_guard: bool,
     /// The origin that the sessions attach to their DDL statements. It is the local origin if the job has no loop guard.
     origin: Origin,
 }
 
 impl Owner {
     /// Takes the fence with a new epoch and kills the sessions of all older owners.
-    pub(crate) async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
-        let meta = Meta::new(&spec.meta_schema);
-        let mut control = Session::connect(&spec.endpoint).await?;
-        fence::prepare_control(&mut control).await?;
+    pub(crate) async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
+        let meta = Meta::new(&target.sink().meta_schema);
+        let mut control = target.pool().borrow().await?;
         meta.ensure(&mut control).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
         let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
+        let server_uuid = control.server_uuid().to_owned();
         Ok(Self {
-            control,
+            target: target.clone(),
+            tenure: (target.heartbeats()).register(request.job.clone(), epoch, server_uuid.clone()),
+            server_uuid,
+            flavor: control.flavor(),
             meta,
             job: request.job.clone(),
             epoch,
             previous_crashes,
-            endpoint: spec.endpoint.clone(),
-            has_loop_guard: spec.has_loop_guard,
             origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
         })
     }
@@ -72,20 +80,38 @@ impl Owner {
     }
 
     pub(crate) fn server_uuid(&self) -> &str {
-        self.control.server_uuid()
+        &self.server_uuid
+    }
+
+    pub(crate) fn flavor(&self) -> Flavor {
+        self.flavor
+    }
+
+    /// Returns `host:port`, for errors.
+    pub(crate) fn address(&self) -> String {
+        address(&self.target.sink().endpoint)
+    }
+
+    /// Returns an `Error::Unexpected` about the target.
+    pub(crate) fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
+        Error::Unexpected {
+            address: self.address(),
+            found: found.into(),
+            expected: expected.into(),
+        }
     }
 
     /// Sets the source server. If the job has a loop guard, sessions opened after this call mark their DDL as originating from
     /// that server.
     pub(crate) fn set_source(&mut self, server_uuid: &str) {
-        if self.has_loop_guard {
+        if self.has_loop_guard() {
             self.origin = Origin::default().through(server_uuid).signed(self.origin.key());
         }
     }
 
     /// Returns whether writes must be marked with their origin.
     pub(crate) fn has_loop_guard(&self) -> bool {
-        self.has_loop_guard
+        self.target.sink().has_loop_guard
     }
 
     /// Returns the origin with which this owner's sessions mark their DDL.
@@ -93,20 +119,31 @@ impl Owner {
         &self.origin
     }
 
-    /// Returns the session for queries and for the meta tables.
-    pub(crate) fn control(&mut self) -> &mut Session {
-        &mut self.control
+    /// Borrows a session for queries and for the meta tables.
+    pub(crate) async fn control(&self) -> Result<PooledSession, Error> {
+        let control = self.target.pool().borrow().await?;
+        self.require_same_server(&control)?;
+        Ok(control)
+    }
+
+    /// Two connections to the same address may reach different servers.
+    fn require_same_server(&self, session: &Session) -> Result<(), Error> {
+        if session.server_uuid() == self.server_uuid {
+            return Ok(());
+        }
+        let reason = "two connections reached different servers, so a switchover is in progress";
+        Err(Error::lost(session.address(), reason))
     }
 
     pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
-        let mut session = ApplySession::connect(&self.endpoint).await?;
+        let mut session = ApplySession::connect(&self.target.sink().endpoint).await?;
         session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
         Ok(session)
     }
 
     pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
-        let mut session = Session::connect_for_rows(&self.endpoint).await?;
+        let mut session = Session::connect_for_rows(&self.target.sink().endpoint).await?;
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
         ddl_session::prepare(&mut session).await?;
@@ -117,7 +154,7 @@ impl Owner {
     /// owner is killed.
     pub(crate) async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
         let mut session = self.connect_for_ddl().await?;
-        ddl_session::lock(&mut session, &mut self.control, &self.meta, &self.job).await?;
+        ddl_session::lock(&mut session, &mut *self.control().await?, &self.meta, &self.job).await?;
         match self.fence().await?.map(|row| row.epoch) {
             Some(found) if found == self.epoch => Ok(session),
             found => Err(Error::FenceLost { held: self.epoch, found }),
@@ -131,25 +168,19 @@ impl Owner {
         self.forget(conn_id).await
     }
 
-    async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
-        // Two connections to the same address may reach different servers.
-        if session.server_uuid() != self.control.server_uuid() {
-            return Err(Error::lost(
-                self.control.address(),
-                "two connections reached different servers, so a switchover is in progress",
-            ));
-        }
-        registered_session::register(&mut self.control, &self.meta, &self.job, self.epoch, session).await
-    }
-
     /// Unregisters a closed connection.
     pub(crate) async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
-        registered_session::unregister(&mut self.control, &self.meta, &self.job, self.epoch, conn_id).await
+        registered_session::unregister(&mut *self.control().await?, &self.meta, &self.job, self.epoch, conn_id).await
+    }
+
+    async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
+        self.require_same_server(session)?;
+        registered_session::register(&mut *self.control().await?, &self.meta, &self.job, self.epoch, session).await
     }
 
     /// Kills a connection whose statement would otherwise keep running.
     pub(crate) async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
-        registered_session::kill(&mut self.control, conn_id.into()).await
+        registered_session::kill(&mut *self.control().await?, conn_id.into()).await
     }
 
     /// Returns the statement that advances the job's progress, or fails if a newer owner exists. It is sent just before COMMIT.
@@ -160,11 +191,9 @@ impl Owner {
     /// Returns the cause of a failed transaction, which has already been rolled back.
     pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
         match failure {
-            GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => {
-                match fence::rejection_cause(&mut self.control, &self.meta, &self.job, self.epoch).await {
-                    Ok(lost) | Err(lost) => lost,
-                }
-            }
+            GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => match self.rejection_cause().await {
+                Ok(lost) | Err(lost) => lost,
+            },
             GroupFailure::Commit(error) | GroupFailure::Other(error) => error,
             GroupFailure::Statement {
                 at, error: Some(error), ..
@@ -176,10 +205,13 @@ impl Owner {
                 let operation = statements.get(at).map_or("a statement", |statement| statement.operation);
                 let expected = statements.get(at).map_or(0, |statement| statement.expected);
                 let found = found.map_or_else(|| "an unexpected number of".to_owned(), |found| found.to_string());
-                self.control
-                    .unexpected(format!("{found} rows affected by {operation}"), format!("{expected} rows"))
+                self.unexpected(format!("{found} rows affected by {operation}"), format!("{expected} rows"))
             }
         }
+    }
+
+    async fn rejection_cause(&self) -> Result<Error, Error> {
+        fence::rejection_cause(&mut *self.control().await?, &self.meta, &self.job, self.epoch).await
     }
 
     /// Records the peer that is about to run the source task, and returns the new source epoch, which identifies that task.
@@ -193,32 +225,32 @@ impl Owner {
             job_condition(&self.job),
             self.epoch
         );
-        if self.control.execute(sql).await? == 1 {
+        if self.control().await?.execute(sql).await? == 1 {
             return Ok(next);
         }
-        Err(fence::rejection_cause(&mut self.control, &self.meta, &self.job, self.epoch).await?)
+        Err(self.rejection_cause().await?)
     }
 
     pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
-        fence::read(&mut self.control, &self.meta, &self.job).await
+        fence::read(&mut *self.control().await?, &self.meta, &self.job).await
     }
 
-    /// Shows other peers that this owner is alive while it has nothing to commit.
-    pub async fn send_heartbeat(&mut self) -> Result<(), Error> {
-        let sql = heartbeat_statement(&self.meta, &self.job, self.epoch);
-        self.control.execute(sql).await.map(drop)
+    /// Has a heartbeat sent, which shows other peers that this owner is alive while it has nothing to commit.
+    pub fn send_heartbeat(&self) {
+        self.target.heartbeats().request(&self.tenure);
+    }
+
+    /// Fails if the target was last seen with another owner, or without a commit of this owner. `seq` is its latest commit.
+    pub(crate) fn check_tenure(&self, seq: Seq) -> Result<(), Error> {
+        self.tenure.committed(seq);
+        self.tenure.check()
     }
 
     /// Releases the job, so that the next owner can take over without delay. `ending` is a session that has just been killed, if
     /// any. It stays registered, so that the next owner waits for it to end.
-    pub(crate) async fn release(mut self, ending: Option<u32>) -> Result<(), Error> {
-        let outcome = fence::release(&mut self.control, &self.meta, &self.job, self.epoch, ending).await;
-        self.control.close().await;
-        outcome.map(drop)
-    }
-
-    /// Closes the control session and leaves the fence as it is.
-    pub(crate) async fn close(self) {
-        self.control.close().await;
+    pub(crate) async fn release(self, ending: Option<u32>) -> Result<(), Error> {
+        self.target.heartbeats().withdraw(&self.tenure).await;
+        fence::release(&mut *self.control().await?, &self.meta, &self.job, self.epoch, ending).await?;
+        Ok(())
     }
 }

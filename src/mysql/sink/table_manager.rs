@@ -45,13 +45,13 @@ impl<'a> TableManager<'a> {
 
     /// Registers the tables in the committed progress again.
     pub(crate) async fn register_tables(&mut self) -> Result<(), Error> {
-        let (owner, _, progress) = self.committer.split();
+        let (owner, progress) = self.committer.owner_and_progress();
         self.tables.register_all(owner, &progress.get().tables).await
     }
 
     /// Rereads the target's definitions of the tables with these numbers, after they changed.
     pub(crate) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
-        let (owner, session, progress) = self.committer.split();
+        let (owner, session, progress) = self.committer.split().await?;
         self.tables.refresh(owner, session, &progress.get().tables, changed).await
     }
 
@@ -66,13 +66,13 @@ impl<'a> TableManager<'a> {
     }
 
     pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
-        let (owner, session, _) = self.committer.split();
+        let (owner, session, _) = self.committer.split().await?;
         self.tables.find_row_event_tables(owner, session).await
     }
 
     /// Sets the connection up for row events if any table uses them. Call it between transactions.
     pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
-        if self.tables.has_row_events() && !self.committer.session().accepts_row_events().await? {
+        if self.tables.has_row_events() && !self.committer.session().await?.accepts_row_events().await? {
             self.tables.disable_row_events();
         }
         Ok(())
@@ -83,8 +83,8 @@ impl<'a> TableManager<'a> {
         if !self.tables.has_sql_cascade(group)? {
             return Ok(());
         }
-        let (owner, _, progress) = self.committer.split();
-        cascade_check::check(owner.control(), &progress.get().tables).await
+        let (owner, progress) = self.committer.owner_and_progress();
+        cascade_check::check(&mut *owner.control().await?, &progress.get().tables).await
     }
 
     /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.
@@ -92,7 +92,7 @@ impl<'a> TableManager<'a> {
     pub(crate) async fn start(&mut self, mut first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
         let source_uuid = &first.source_uuid;
         let tables = &mut first.tables;
-        let (owner, session, _) = self.committer.split();
+        let (owner, session, _) = self.committer.split().await?;
         create::check_pair(source_uuid, owner.server_uuid())?;
         owner.set_source(source_uuid);
         session.session().set_origin(owner.origin().clone());
@@ -157,9 +157,9 @@ impl<'a> TableManager<'a> {
     /// refuses is left to `create_table`, which adapts it to its related tables or reports the error.
     async fn create_concurrently(&mut self, tables: &[TableSchema], created: &AtomicUsize) -> Result<HashSet<usize>, Error> {
         let owner = self.committer.owner();
-        let server = owner.control().flavor().server();
+        let server = owner.flavor().server();
         let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
-        let existing = inspect::collations(owner.control(), &names).await?;
+        let existing = inspect::collations(&mut *owner.control().await?, &names).await?;
         let shared = shared::possibly_shared(owner, &names).await?;
         let mut missing = Vec::new();
         for (at, table) in tables.iter().enumerate() {
@@ -206,10 +206,10 @@ impl<'a> TableManager<'a> {
         is_copied: bool,
         existing_tables: &mut Vec<TableSchema>,
     ) -> Result<PreparedTable, Error> {
-        let (owner, session, progress) = self.committer.split();
+        let (owner, session, progress) = self.committer.split().await?;
         let meta = owner.meta().clone();
         let job = owner.job().clone();
-        let others = shared::others(owner.control(), &meta, &job, tables, source).await?;
+        let others = shared::others(&mut *owner.control().await?, &meta, &job, tables, source).await?;
         shared::check(source, &others)?;
         // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
         let known = &progress.get().tables;
@@ -227,7 +227,7 @@ impl<'a> TableManager<'a> {
         source.state.was_shared = !others.is_empty();
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
-            let found = inspect::definition(owner.control(), &source.on_target().name).await?;
+            let found = inspect::definition(&mut *owner.control().await?, &source.on_target().name).await?;
             source.keep_generated(&Column::all(&found.unwrap_or_default()));
         }
         let table = source.on_target().into_owned();
@@ -248,15 +248,15 @@ impl<'a> TableManager<'a> {
             error
         })?;
         unlocked?;
-        shared::record(owner.control(), &meta, &job, source, &others).await?;
+        shared::record(&mut *owner.control().await?, &meta, &job, source, &others).await?;
         if prepared.old_rows != ExistingRowsAction::Compared {
             source.state.keeps_rows = self.tables.existing_table() == ExistingTable::Merge
-                && create::has_rows(owner.control(), source.target_name()).await?;
+                && create::has_rows(&mut *owner.control().await?, source.target_name()).await?;
             return Ok(prepared);
         }
         ownership::assume_unknown_history(source, self.tables.skips_truncate() || existing == ExistingTable::Merge);
         let has_loop_guard = owner.has_loop_guard();
-        let writers = shared::classify(owner.control(), &meta, &job, source, &others, has_loop_guard).await?;
+        let writers = shared::classify(&mut *owner.control().await?, &meta, &job, source, &others, has_loop_guard).await?;
         self.prepare_resync(tables, None, source, writers).await
     }
 
@@ -286,7 +286,7 @@ impl<'a> TableManager<'a> {
     /// Resets a table's copy row, so that its copy restarts. A table that has no other rows than those of this copy is emptied in the
     /// same transaction. Any other is resynchronized.
     pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
-        let (owner, _, progress) = self.committer.split();
+        let (owner, progress) = self.committer.owner_and_progress();
         let writers = shared::writers(owner, &progress.get().tables, progress.table(id)?).await?;
         let mut next = progress.next();
         let at = progress.copy_at(id)?;
@@ -314,9 +314,9 @@ impl<'a> TableManager<'a> {
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
     pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
-        let outcome = counters::raise(self.committer.session().session(), &table.on_target().name, next).await;
+        let outcome = counters::raise(self.committer.session().await?.session(), &table.on_target().name, next).await;
         // Roll back, because inspecting a table locks it until the transaction ends.
-        self.committer.session().rollback().await?;
+        self.committer.rollback().await?;
         outcome
     }
 }

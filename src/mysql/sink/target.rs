@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::group::Group;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
-use crate::core::job::spec::{JobSpec, MysqlSink};
+use crate::core::job::spec::JobSpec;
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::origin::Origin;
@@ -22,7 +22,7 @@ use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
-use crate::flow::sink::meter::SinkMeter;
+use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
@@ -37,11 +37,12 @@ use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::doubtful_checks;
+use crate::mysql::sink::target_server::TargetSpec;
 use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
-use crate::mysql::sink::{lock_waits, preflight, target_reachability};
+use crate::mysql::sink::{lock_waits, preflight};
 
 #[derive(Debug)]
 pub struct Target {
@@ -64,22 +65,20 @@ pub enum TargetEvent {
 
 impl Target {
     /// Takes the job over: issues a new epoch, kills older sessions, and reads progress.
-    pub async fn acquire(spec: &MysqlSink, request: AcquireRequest) -> Result<Self, Error> {
+    pub async fn acquire(spec: &TargetSpec, request: AcquireRequest) -> Result<Self, Error> {
         let mut owner = Owner::acquire(spec, &request).await?;
         let opening = async {
             let progress = CommittedProgress::read(&mut owner).await?;
             owner.set_source(&progress.get().source_uuid);
-            let session = owner.connect().await?;
-            let meta = owner.meta().clone();
-            let mut tables = TargetTables::new(meta.protected(owner.control()).await?, spec);
+            let mut tables = TargetTables::new(owner.meta().protected(&mut *owner.control().await?).await?, spec.sink());
             tables.register_all(&mut owner, &progress.get().tables).await?;
-            Ok((progress, session, tables))
+            Ok((progress, tables))
         };
         match opening.await {
-            Ok((progress, session, tables)) => Ok(Self {
-                committer: Committer::new(owner, session, progress),
+            Ok((progress, tables)) => Ok(Self {
+                committer: Committer::new(owner, progress),
                 tables,
-                conflicts: ConflictState::new(spec.reverse_job.is_some()),
+                conflicts: ConflictState::new(spec.sink().reverse_job.is_some()),
                 queue: CommitQueue::default(),
                 large: MultipartState::default(),
                 indexes: PendingIndexes::default(),
@@ -115,6 +114,7 @@ impl Target {
     }
 
     fn writer(&mut self) -> TransactionWriter<'_> {
+        self.queue.lend_if_limited(&mut self.committer);
         TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
     }
 
@@ -150,7 +150,7 @@ impl Target {
     /// Returns the handle for applying a source transaction that is too large for one group.
     pub fn large(&mut self) -> MultipartTransaction<'_> {
         let writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
-        MultipartTransaction::new(&mut self.large, writer, &mut self.queue)
+        MultipartTransaction::new(&mut self.large, writer)
     }
 
     /// Creates the tables, then commits `first`, the job's first progress, with a copy row for each table of `copy`.
@@ -236,40 +236,44 @@ impl Target {
         self.indexes.build_before(is_needed, &mut self.committer).await
     }
 
-    /// Keeps the connections alive. Call it at least every 10 s, even while a large transaction is open. Connections with work in
-    /// flight need no ping, and connections that have been idle for a while are closed.
-    pub async fn ping(&mut self) -> Result<(), Error> {
-        self.large().ping().await?;
-        self.committer.owner().control().ping().await?;
-        self.committer.session().session().ping().await?;
+    /// Closes the connections that have been idle for a while, and checks that the job is still owned. Call it at least every 5 s,
+    /// even while a large transaction is open. `is_between` means that nothing is in flight and no transaction is open.
+    pub async fn maintain(&mut self, is_between: bool) -> Result<(), Error> {
+        self.committer.check_tenure()?;
+        self.large().collect_finished().await?;
+        if is_between {
+            self.committer.close_idle().await?;
+        }
         self.queue.close_idle(self.committer.owner()).await
     }
 }
 
 impl Sink for Target {
-    type Spec = MysqlSink;
+    type Spec = TargetSpec;
     type Ownership = Ownership;
 
-    fn ownership(spec: &MysqlSink) -> Ownership {
-        Ownership::new(spec)
+    fn ownership(spec: &TargetSpec) -> Ownership {
+        spec.ownership()
     }
 
-    async fn precheck(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
-        let mut session = Session::connect(&spec.endpoint).await?;
-        let findings = preflight::precheck_target(&mut session, job, spec).await;
+    async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+        let mut session = Session::connect(&spec.sink().endpoint).await?;
+        let findings = preflight::precheck_target(&mut session, job, spec.sink()).await;
         session.close().await;
         Ok(findings?)
     }
 
-    async fn unreachable(spec: &MysqlSink, meter: &SinkMeter) -> FlowError {
-        target_reachability::lost(&spec.endpoint, meter).await.into()
+    async fn unreachable(spec: &TargetSpec, meter: &SinkMeter) -> FlowError {
+        spec.lost(|doubt| meter.set_cause(StallSource::TargetAddress, doubt))
+            .await
+            .into()
     }
 
-    async fn diagnose(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
+    async fn diagnose(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
         lock_waits::watch(spec, job, meter).await
     }
 
-    async fn acquire(spec: &MysqlSink, request: AcquireRequest) -> Result<Self, FlowError> {
+    async fn acquire(spec: &TargetSpec, request: AcquireRequest) -> Result<Self, FlowError> {
         Ok(Self::acquire(spec, request).await?)
     }
 
@@ -335,7 +339,7 @@ impl Sink for Target {
         if let Some(row) = self.build_pending_indexes().await? {
             meter.copied(&row);
         }
-        Ok(self.ping().await?)
+        Ok(self.maintain(true).await?)
     }
 
     async fn release(mut self) -> Result<(), FlowError> {
@@ -346,6 +350,6 @@ impl Sink for Target {
 
     async fn close(self) {
         self.queue.close().await;
-        self.committer.close().await.close().await;
+        self.committer.close().await;
     }
 }

@@ -1,16 +1,17 @@
 //! Detects that this peer can no longer reach the target, even while the sink is blocked on a long operation.
 //!
-//! `flow::sink::task` runs this concurrently with the sink. A commit, a schema change or a lock wait may take minutes, so silence
+//! `target_server` runs this once for all jobs of a server. A commit, a schema change or a lock wait may take minutes, so silence
 //! on their connections does not prove a dead link. An unanswered ping on a separate connection does prove it, because the server
 //! answers pings without locks or disk I/O. A server that refuses the connection has answered, and counts as reached.
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
 use crate::core::job::spec::DatabaseSpec;
-use crate::flow::sink::meter::{SinkMeter, StallSource};
+use crate::core::redactable::Redactable;
 use crate::mysql::address_check::AddressCheck;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
@@ -22,11 +23,24 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// This timeout plus the takeover itself stays below half of the 15 s takeover budget.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Waits until this peer cannot reach the target, or until the target's address leads to a different server.
-pub(crate) async fn lost(target: &DatabaseSpec, meter: &SinkMeter) -> Error {
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reachability {
+    /// Why the address might lead to a different server.
+    pub doubt: Option<Redactable>,
+    /// Set when this peer cannot reach the target, or when the target's address leads to a different server.
+    pub lost: Option<Error>,
+}
+
+/// Reports until the target is lost.
+pub(super) async fn monitor(target: &DatabaseSpec, report: &watch::Sender<Reachability>) {
+    let error = lost(target, report).await;
+    report.send_modify(|state| state.lost = Some(error));
+}
+
+async fn lost(target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
     loop {
         let error = match Session::connect(target).await {
-            Ok(session) => watch(session, target, meter).await,
+            Ok(session) => watch_session(session, target, report).await,
             Err(error) => error,
         };
         match error {
@@ -41,15 +55,18 @@ pub(crate) async fn lost(target: &DatabaseSpec, meter: &SinkMeter) -> Error {
     }
 }
 
-async fn watch(mut session: Session, target: &DatabaseSpec, meter: &SinkMeter) -> Error {
+async fn watch_session(mut session: Session, target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
     let address = match AddressCheck::begin(&mut session, target).await {
         Ok(address) => address,
         Err(error) => return error,
     };
-    meter.set_cause(StallSource::TargetAddress, None);
+    let set_doubt = |doubt: Option<Redactable>| {
+        report.send_if_modified(|state| std::mem::replace(&mut state.doubt, doubt) != state.doubt);
+    };
+    set_doubt(None);
     tokio::select! {
         error = ping_until_error(session) => error,
-        error = address.await_server_change(|doubt| meter.set_cause(StallSource::TargetAddress, doubt)) => error,
+        error = address.await_server_change(set_doubt) => error,
     }
 }
 

@@ -175,9 +175,9 @@ impl TargetTables {
         self.tables.clear();
         self.folding.truncate(0);
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
-        let unique = inspect::unique_index_names(owner.control(), &names).await?;
+        let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
         for (id, table) in (0..).map(SchemaId).zip(tables) {
-            self.insert(id, table, &unique, owner.control().flavor())?;
+            self.insert(id, table, &unique, owner.flavor())?;
         }
         triggers::warn_if_hidden(owner, &self.names()).await?;
         self.check_triggers(owner).await
@@ -202,9 +202,9 @@ impl TargetTables {
             .collect();
         for some in changed.chunks(TABLES_PER_BATCH) {
             let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
-            let unique = inspect::unique_index_names(owner.control(), &names).await?;
+            let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
             for (id, table) in some {
-                self.insert(*id, table, &unique, owner.control().flavor())?;
+                self.insert(*id, table, &unique, owner.flavor())?;
             }
             if session.accepts_row_events().await? {
                 let ids: Vec<SchemaId> = some.iter().map(|(id, _)| *id).collect();
@@ -218,8 +218,8 @@ impl TargetTables {
     /// Registers a table for the groups that follow.
     pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
-        let unique = inspect::unique_index_names(owner.control(), &[name]).await?;
-        self.insert(id, table, &unique, owner.control().flavor())
+        let unique = inspect::unique_index_names(&mut *owner.control().await?, &[name]).await?;
+        self.insert(id, table, &unique, owner.flavor())
     }
 
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
@@ -350,7 +350,7 @@ impl TargetTables {
         let ids: Vec<SchemaId> = (0..).map(SchemaId).take(self.tables.len()).collect();
         for (number, some) in ids.chunks(TABLES_PER_BATCH).enumerate() {
             if number % CHUNKS_PER_HEARTBEAT == CHUNKS_PER_HEARTBEAT - 1 {
-                owner.send_heartbeat().await?;
+                owner.send_heartbeat();
             }
             self.enable_row_events(owner, some).await?;
         }
@@ -362,8 +362,8 @@ impl TargetTables {
             .iter()
             .filter_map(|id| Some(self.get(*id).ok()?.sql.name().clone()))
             .collect();
-        let definitions = inspect::known_definitions(owner.control(), &names).await?;
-        let migrating = inspect::with_tool_triggers(owner.control(), &names.iter().collect::<Vec<_>>()).await?;
+        let definitions = inspect::known_definitions(&mut *owner.control().await?, &names).await?;
+        let migrating = inspect::with_tool_triggers(&mut *owner.control().await?, &names.iter().collect::<Vec<_>>()).await?;
         for id in ids {
             if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
                 let found = definitions.get(table.sql.name()).map(Column::all).unwrap_or_default();

@@ -4,6 +4,8 @@
 //! Every session on a source is opened here. Our statements stop waiting for a table lock after a second, and the server aborts a
 //! statement whose result is not being read. `blocking_monitor` monitors statements that may run longer.
 
+use std::time::Duration;
+
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
@@ -13,6 +15,9 @@ use crate::mysql::session::Session;
 /// 8.0.33 can crash when it pushes a condition into a union of constants, which peer uses to evaluate values.
 const SESSION_SETTINGS: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', lock_wait_timeout = 1, net_write_timeout = 1 \
      /*!80022 , optimizer_switch = 'derived_condition_pushdown=off' */";
+
+/// Idle time after which a job closes a session that it opens on demand.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// Connects for queries whose answers are small.
 ///
@@ -36,6 +41,13 @@ pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
 
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
     session.execute(SESSION_SETTINGS).await.map(drop)
+}
+
+/// Closes a session that has not been used for a while.
+pub(crate) fn close_if_idle(session: &mut Option<Session>) {
+    if let Some(idle) = session.take_if(|session| session.idle_time() > IDLE_MAX) {
+        tokio::spawn(idle.close());
+    }
 }
 
 /// Checks that a session is connected to the server whose binlog is being streamed. Rows read from another server would be merged

@@ -21,13 +21,6 @@ pub(crate) trait ChangeReader {
     /// Waits for the next piece of the stream. Cancel-safe: a dropped call loses nothing. After an error the reader is unusable,
     /// and a new one starts after the last applied transaction.
     fn next(&mut self) -> impl Future<Output = Result<ReaderEvent, SourceError>> + Send;
-
-    fn close(self) -> impl Future<Output = ()> + Send
-    where
-        Self: Sized,
-    {
-        async {}
-    }
 }
 
 #[derive(Debug, Error)]
@@ -46,10 +39,6 @@ impl From<SourceError> for FlowError {
 impl ChangeReader for BinlogReader {
     async fn next(&mut self) -> Result<ReaderEvent, SourceError> {
         Ok(Self::next(self).await?)
-    }
-
-    async fn close(self) {
-        Self::close(self).await;
     }
 }
 
@@ -166,6 +155,7 @@ mod tests {
         let merging = interleave_stage::run(InterleaveArgs {
             catalog: Default::default(),
             unfinished: Default::default(),
+            urgency: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),
             interleaver,
             projector: Projector::new(source, &[]).unwrap(),

@@ -100,6 +100,13 @@ impl ChunkTasks {
         self.running.is_empty()
     }
 
+    /// Closes the connections that no task is using.
+    pub(crate) fn close_idle(&mut self) {
+        for reader in self.idle.drain(..) {
+            tokio::spawn(reader.close());
+        }
+    }
+
     /// Advances the copy. Starts searching for the end of each table's next chunk, and opens and reads the chunks whose end is
     /// known. Call it only between transactions.
     pub fn start(&mut self, interleaver: &mut Interleaver) {

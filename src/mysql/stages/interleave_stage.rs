@@ -33,6 +33,7 @@ use crate::flow::source::sender::Outgoing;
 use crate::flow::source::series::CopySeries;
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
+use crate::mysql::source::binlog::delivery::Urgency;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::ddl_item;
 use crate::mysql::stages::ddl_resolution::DdlResolver;
@@ -85,6 +86,8 @@ pub struct InterleaveArgs {
     pub catalog: Catalog,
     /// Transactions that must be merged before the scope may change.
     pub unfinished: TransactionSet,
+    /// Set while the copy is unfinished.
+    pub urgency: Urgency,
     pub tables: Arc<Vec<TableSchema>>,
     /// The job's new scope, which ends this stream; `None` while the job still selects the same tables as `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
@@ -193,10 +196,21 @@ impl InterleaveStage {
                     changed.map_err(|_| FlowError::Ended("the source's clock was read"))?;
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
+                    self.release_unused();
                     self.report().await?;
                     self.check_gap()?;
                 }
             }
+        }
+    }
+
+    /// Gives up what a job needs only while it copies or has changes.
+    fn release_unused(&mut self) {
+        self.args.interleaver.close_idle_session();
+        self.args.projector.close_idle_session();
+        if self.args.interleaver.copy().is_done() {
+            self.args.tasks.close_idle();
+            self.args.urgency.set(false);
         }
     }
 

@@ -214,6 +214,10 @@ impl Interleaver {
         &self.position
     }
 
+    pub(crate) fn close_idle_session(&mut self) {
+        self.oracle.close_idle();
+    }
+
     /// Whether no transaction is open, so that chunks may open and close.
     pub fn is_at_boundary(&self) -> bool {
         self.txn.is_none()

@@ -18,6 +18,7 @@ pub mod projector;
 pub(crate) mod pump;
 pub(crate) mod relay;
 pub mod scope_lookup;
+pub mod shared_source;
 pub mod source_flow;
 pub(crate) mod source_start;
 mod source_watch;

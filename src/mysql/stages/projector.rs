@@ -63,6 +63,10 @@ impl Projector {
         })
     }
 
+    pub(crate) fn close_idle_session(&mut self) {
+        self.oracle.close_idle();
+    }
+
     /// Returns the item as the target receives it. A transaction is kept even if none of its changes remain.
     ///
     /// # Errors

@@ -8,21 +8,27 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::core::job::spec::{DatabaseSpec, address};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::source::binlog::delivery::{Delivery, DeliveryReceiver};
+use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::extent;
 use crate::mysql::source::binlog::history::{self, LoggedHistory};
-use crate::mysql::source::binlog::reader::{ReaderOptions, ReplayedEvents, open_dump};
-use crate::mysql::source::binlog::recording::{DumpPlayer, DumpRecorder, Replayed, unreadable};
-use crate::store::relay_log::{FRAME_BYTES, RelayLog, RelaySegment};
+use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::source::binlog::recording::{DumpPlayer, unreadable};
+use crate::mysql::source::binlog::router::Interest;
+use crate::mysql::source::binlog::subscription::ReplayedEvents;
+use crate::mysql::source::session::{self, check_server};
+use crate::mysql::stages::shared_source::SharedSources;
+use crate::store::relay_log::{FRAME_BYTES, RelayLog, RelaySegment, SegmentFile};
 
 /// Maximum segment size in bytes, reduced to an eighth of the log's limit if that is smaller. Only whole segments are
-/// deleted, and each segment starts a new binlog dump.
+/// deleted, and each segment begins with a binlog dump of its own, which then merges with that of the jobs.
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Interval at which recorded events are synced to disk.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,8 +76,9 @@ fn follows(segment: &RelaySegment, server_uuid: &str, received: &TransactionSet)
 pub(crate) async fn record(
     log: &RelayLog,
     bytes_max: u64,
+    sources: &SharedSources,
     database: &DatabaseSpec,
-    mut options: ReaderOptions,
+    options: ReaderOptions,
 ) -> Result<bool, FlowError> {
     let history = LoggedHistory {
         database,
@@ -83,7 +90,7 @@ pub(crate) async fn record(
     let server_uuid = history.extent.server_uuid;
     let old = block_in_place(|| log.segments());
     let from = coverage(log, &server_uuid, &options.from);
-    let mut segment = RelaySegment {
+    let segment = RelaySegment {
         number: old.last().map_or(1, |last| last.number + 1),
         server_uuid,
         from,
@@ -91,29 +98,58 @@ pub(crate) async fn record(
     };
     // Write the new segment's index before deleting the old segments, so that at least one index always exists. After a restart,
     // the job's position is read from the oldest index.
-    let mut file = block_in_place(|| log.create(&segment))?;
+    let file = block_in_place(|| log.create(&segment))?;
     block_in_place(|| {
         old.iter()
             .filter(|old| old.gtids.is_subset_of(&options.from))
             .for_each(|old| log.remove(old))
     });
     let room = bytes_max.saturating_sub(block_in_place(|| log.disk_bytes()) + INDEX_BYTES);
-    options.from = segment.from.clone();
-    let mut recorder = DumpRecorder::open(database, &options).await?;
+    let session = session::connect(database).await?;
+    check_server(session.address(), session.server_uuid(), &segment.server_uuid)?;
+    let source = sources.join(database, &session, session.flavor().gtid_form());
+    session.close().await;
+    let dump = source.dumps().subscribe(segment.from.clone(), Interest::Bytes).await?;
+    tokio::select! {
+        written = write_segment(dump, file, segment, SEGMENT_BYTES.min(bytes_max / 8), room) => written,
+        error = source.failed() => Err(error.into()),
+    }
+}
+
+/// Writes a dump until a transaction ends after `segment_bytes`. Returns false if it needs more than `room` bytes on disk.
+async fn write_segment(
+    mut dump: DeliveryReceiver,
+    mut file: SegmentFile,
+    mut segment: RelaySegment,
+    segment_bytes: u64,
+    room: u64,
+) -> Result<bool, FlowError> {
     let mut pending = Vec::new();
+    let mut received = 0;
     let mut written = 0;
     let mut committed = (Instant::now(), 0);
     loop {
-        if let Some(((gtid, commit_us), end)) = recorder.receive(&mut pending).await? {
-            segment.gtids.add(&gtid);
-            segment.fingerprint.record(&gtid, commit_us);
-            segment.bytes = end;
-        }
+        let is_over = match timeout(COMMIT_INTERVAL, dump.recv()).await {
+            Err(_) => false,
+            Ok(Some(Delivery::Bytes(bytes))) => {
+                received += bytes.len() as u64;
+                pending.extend(bytes);
+                false
+            }
+            Ok(Some(Delivery::Ended(gtid, commit_us))) => {
+                segment.gtids.add(&gtid);
+                segment.fingerprint.record(&gtid, commit_us);
+                segment.bytes = received;
+                received >= segment_bytes
+            }
+            Ok(Some(Delivery::Failed(error))) => return Err((*error).into()),
+            // The next segment continues on a dump of its own.
+            Ok(Some(Delivery::Detached(_) | Delivery::Entry(_)) | None) => true,
+        };
         let total = written + pending.len() as u64 + pending.len().div_ceil(FRAME_BYTES) as u64 * FRAME_OVERHEAD;
         if total > room {
             return Ok(false);
         }
-        let is_over = recorder.is_at_boundary() && total >= SEGMENT_BYTES.min(bytes_max / 8);
         let is_due = is_over || segment.bytes > committed.1 && committed.0.elapsed() >= COMMIT_INTERVAL;
         if is_due || pending.len() >= FRAME_BYTES {
             block_in_place(|| file.append(&std::mem::take(&mut pending)))?;
@@ -129,15 +165,14 @@ pub(crate) async fn record(
     }
 }
 
-/// Returns the events after `options.from`. Events that the source has purged come from the relay log, and later events come from
-/// the source. The background task ends when the receiver is dropped.
-pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, options: ReaderOptions) -> ReplayedEvents {
+/// Returns the events after `from` that the source has purged. The background task ends when the receiver is dropped.
+pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, from: TransactionSet) -> ReplayedEvents {
     let (out, events) = mpsc::channel(EVENTS_AHEAD);
     tokio::spawn(async move {
         tokio::select! {
             biased;
             () = out.closed() => {}
-            last = play(&log, &database, options, &out) => drop(out.send(last).await),
+            last = play(&log, &database, from, &out) => drop(out.send(last).await),
         }
     });
     events
@@ -146,29 +181,27 @@ pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, options: ReaderOptio
 async fn play(
     log: &RelayLog,
     database: &DatabaseSpec,
-    mut options: ReaderOptions,
-    out: &mpsc::Sender<Result<Replayed, Error>>,
-) -> Result<Replayed, Error> {
+    mut from: TransactionSet,
+    out: &mpsc::Sender<Result<FeedItem, Error>>,
+) -> Result<FeedItem, Error> {
     loop {
-        let source = extent::read(database, &options.from).await?;
-        if source.purged.is_subset_of(&options.from) {
-            return Ok(Replayed::Live(Box::new(
-                open_dump(database, Flavor::default(), &options).await?,
-            )));
+        let source = extent::read(database, &from).await?;
+        if source.purged.is_subset_of(&from) {
+            return Ok(FeedItem::End);
         }
         let next = block_in_place(|| log.segments())
             .into_iter()
-            .find(|segment| follows(segment, &source.server_uuid, &options.from));
-        let segment = next.ok_or_else(|| unreadable(format!("it lacks {}", source.purged.subtract(&options.from))))?;
+            .find(|segment| follows(segment, &source.server_uuid, &from));
+        let segment = next.ok_or_else(|| unreadable(format!("it lacks {}", source.purged.subtract(&from))))?;
         let mut file = block_in_place(|| log.open(&segment)).map_err(unreadable)?;
-        let mut player = DumpPlayer::new(&mut options.from);
+        let mut player = DumpPlayer::new(&mut from);
         while let Some(bytes) = block_in_place(|| file.read(&segment)).map_err(unreadable)? {
             player.push(&bytes);
             while let Some(event) = player.pop()? {
-                out.send(Ok(Replayed::Event(event))).await.map_err(unreadable)?;
+                out.send(Ok(event)).await.map_err(unreadable)?;
             }
         }
-        if !segment.gtids.is_subset_of(&options.from) {
+        if !segment.gtids.is_subset_of(&from) {
             return Err(unreadable(format!(
                 "segment {} is shorter than its index indicates",
                 segment.number

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use crate::core::check::circular;
@@ -43,7 +44,10 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight::log_coverage;
 use crate::mysql::schema::cascades;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use crate::mysql::source::binlog::delivery::Urgency;
+use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, scope_on_server};
+use crate::mysql::source::binlog::router::Interest;
+use crate::mysql::source::binlog::subscription::Subscription;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session::{self, check_server};
 use crate::mysql::source::tables;
@@ -54,11 +58,12 @@ use crate::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveVie
 use crate::mysql::stages::interleaver::Interleaver;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
+use crate::mysql::stages::shared_source::{DUMP_HEARTBEAT, SharedSource, SharedSources};
 use crate::mysql::stages::source_start::{self, SourceHistory, Start, schema_id};
 use crate::mysql::stages::{prerequisites, relay, source_watch};
 use crate::store::relay_log::RelayLog;
 use crate::store::spill::SpillFolder;
-use crate::timer::ticker;
+use crate::timer::aligned_ticker;
 use crate::transport::rate_limit::RateLimit;
 use crate::transport::stream::Stream;
 use crate::wire::message::SourceToSink;
@@ -68,11 +73,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queue capacity, both for items waiting for the sender and for event batches waiting for the interleaver. The memory budget
 /// separately limits their total size in bytes.
 const QUEUE_ITEMS: usize = 4096;
-/// How often the source server is asked to report the end of its binlog while there are no changes.
-const READER_HEARTBEAT: Duration = Duration::from_secs(1);
-/// Heartbeat interval for a subscription that begins with a copy. On an idle source, each chunk has to wait for a heartbeat
-/// (docs/algorithms/copy.md), so frequent heartbeats speed up the copy. The value is an estimate.
-const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wall clock as RFC 3339 text, for error reports only.
@@ -85,7 +85,7 @@ pub struct SourceArgs {
     pub progress: Progress,
     /// Bytes of batches that may be in flight, from `Subscribe`.
     pub window_bytes: u64,
-    /// Part of the reader's identity on the source.
+    /// Part of the job's replica identity, with which it checks the source's history.
     pub cluster_id: ClusterId,
     /// Returns the loop guard's context. It reads the job table on every call, because the reverse job may be submitted after
     /// this task has started.
@@ -98,6 +98,7 @@ pub struct SourceArgs {
     pub budget_bytes: usize,
     /// Directory to which held XA rows are spilled when they do not fit in memory.
     pub spill: SpillFolder,
+    pub sources: SharedSources,
     /// This peer's relay log; `None` if the job has none.
     pub relay: Option<RelayLog>,
     pub wall: TimestampFn,
@@ -139,11 +140,12 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     let stages = SourceStages {
         task,
         history: SourceHistory {
-            reader: ReaderOptions::for_job(&args.cluster_id, &args.job, 0, TransactionSet::default(), READER_HEARTBEAT),
+            reader: ReaderOptions::for_job(&args.cluster_id, &args.job, 0, TransactionSet::default(), DUMP_HEARTBEAT),
             may_fail_over: args.spec.source.may_fail_over(),
             relay: args.relay,
         },
         spec: args.spec,
+        sources: args.sources,
         guard: args.guard,
         budget_bytes: args.budget_bytes / 2,
         spill: args.spill,
@@ -225,7 +227,7 @@ async fn publish(
     mut series: SenderWaitSeries,
     status: &watch::Sender<SourceStatus>,
 ) -> Infallible {
-    let mut ticks = ticker(STATUS_INTERVAL);
+    let mut ticks = aligned_ticker(STATUS_INTERVAL);
     loop {
         ticks.tick().await;
         let view = watches.view.borrow().clone();
@@ -249,6 +251,7 @@ struct SourceStages<'a> {
     task: String,
     spec: JobSpec,
     history: SourceHistory,
+    sources: SharedSources,
     guard: Arc<dyn Fn() -> GuardContext + Send + Sync>,
     budget_bytes: usize,
     spill: SpillFolder,
@@ -265,17 +268,18 @@ impl SourceStages<'_> {
     async fn run(mut self, progress: Progress) -> Result<Infallible, FlowError> {
         credentials::permit(&self.spec, Task::Source)?;
         self.permit_tables(&progress.tables, &progress.catalog)?;
-        let mut servers = ReplicaSet::of(&self.spec.source);
-        let server = servers.choose().await?;
+        let turn = self.sources.start_turn(&self.spec.source.endpoint).await;
+        let configured = self.spec.source.clone();
+        let server = ReplicaSet::of(&configured).choose().await?;
         self.spec.source.endpoint = server.clone();
         self.watches.server.send_replace(Some(address(&server)));
         tokio::select! {
-            failed = self.read(progress) => failed,
-            reason = servers.superseded(&server) => Err(reason.into()),
+            failed = self.read(progress, turn) => failed,
+            reason = self.sources.superseded(&configured, &server) => Err(reason.into()),
         }
     }
 
-    async fn read(self, progress: Progress) -> Result<Infallible, FlowError> {
+    async fn read(&self, progress: Progress, turn: AbortOnDropHandle<()>) -> Result<Infallible, FlowError> {
         compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
@@ -308,19 +312,18 @@ impl SourceStages<'_> {
         source_start::check_circular(&mut session, &updated, &unaffected, &start.target_uuid, &*self.guard).await?;
         drop(unaffected);
         self.watches.tables_read.send_replace(None);
+        let form = start.flavor.form_of(start.position.gtids());
+        let source = self.sources.join(endpoint, &session, form);
+        let heartbeats = self.watches.heartbeats.clone();
+        let mut clock = JoinSet::new();
+        clock.spawn(source_watch::start(&mut session, Arc::clone(&source), self.spec.clone(), form, heartbeats).await?);
         session.close().await;
+        drop(turn);
         for item in std::mem::take(&mut start.items) {
             let outgoing = Outgoing::Item(item);
             let bytes = outgoing.wire_bytes();
             self.out.send(outgoing, bytes).await?;
         }
-        let mut clock = JoinSet::new();
-        clock.spawn(source_watch::run(
-            self.spec.clone(),
-            start.source_uuid.clone(),
-            start.flavor.form_of(start.position.gtids()),
-            self.watches.heartbeats.clone(),
-        ));
         if is_fresh && circular::can_form_ring(&self.spec) {
             // Other jobs can see this one only after its first commit. Because each job checks again after that commit, at least
             // one of two jobs that start together sees the other.
@@ -337,7 +340,7 @@ impl SourceStages<'_> {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());
             tokio::select! {
-                failed = self.stream(&start, scope.clone(), unfinished.clone()) => return failed,
+                failed = self.stream(&source, &start, scope.clone(), unfinished.clone()) => return failed,
                 Err(error) = join_next(&mut clock) => return Err(error.into()),
                 Ok(()) = resumptions.changed() => {}
             }
@@ -411,15 +414,26 @@ impl SourceStages<'_> {
     }
 
     /// Reads and merges the stream from `start` on. After a schema change, it stops reading and waits.
-    async fn stream(&self, start: &Start, scope: Scope, unfinished: TransactionSet) -> Result<Infallible, FlowError> {
+    async fn stream(
+        &self,
+        source: &SharedSource,
+        start: &Start,
+        scope: Scope,
+        unfinished: TransactionSet,
+    ) -> Result<Infallible, FlowError> {
         let endpoint = &self.spec.source.endpoint;
         let (events_out, events) = channel(self.budget_bytes, QUEUE_ITEMS);
         let mut reading = JoinSet::new();
         let pump = Pump::new(ReaderSeries::new(&self.task), self.spill.clone(), events_out);
+        let urgency = Urgency::default();
+        urgency.set(start.copy.iter().any(|row| !row.is_done));
         if endpoint.ignores_binlog {
-            reading.spawn(read_changes(IdleSource::new(COPY_HEARTBEAT), pump));
+            reading.spawn(read_changes(IdleSource::new(DUMP_HEARTBEAT), pump));
         } else {
-            reading.spawn(read_changes(self.open_reader(start, scope).await?, pump));
+            reading.spawn(read_changes(
+                self.open_reader(source, start, scope, urgency.clone()).await?,
+                pump,
+            ));
         }
         let interleaver = Interleaver::new(endpoint, &start.tables, &start.copy, start.position.clone())
             .on_server(start.flavor)
@@ -449,6 +463,7 @@ impl SourceStages<'_> {
             tables: Arc::clone(&start.tables),
             next_scope: self.next_scope.clone(),
             unfinished,
+            urgency,
         });
         let mut merging = pin!(merging);
         tokio::select! {
@@ -463,27 +478,29 @@ impl SourceStages<'_> {
         }
     }
 
-    async fn open_reader(&self, start: &Start, scope: Scope) -> Result<BinlogReader, FlowError> {
-        let from = start.position.gtids().clone();
-        let heartbeat = if start.copy.iter().all(|row| row.is_done) {
-            READER_HEARTBEAT
-        } else {
-            COPY_HEARTBEAT
-        };
-        let options = ReaderOptions {
-            from,
-            heartbeat,
-            ..self.history.reader.clone()
-        };
+    async fn open_reader(
+        &self,
+        source: &SharedSource,
+        start: &Start,
+        scope: Scope,
+        urgency: Urgency,
+    ) -> Result<BinlogReader, FlowError> {
         let endpoint = &self.spec.source.endpoint;
-        let replay = self
-            .history
-            .relay
-            .clone()
-            .map(|log| relay::replay(log, endpoint.clone(), options.clone()));
-        let scope = scope.for_database(self.spec.sink.executes_ddl());
-        let reader = BinlogReader::open_with(endpoint, options, scope, replay).await?;
-        check_server(&address(endpoint), reader.server_uuid(), &start.source_uuid)?;
+        let mut session = session::connect(endpoint).await?;
+        check_server(session.address(), session.server_uuid(), &start.source_uuid)?;
+        let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;
+        session.close().await;
+        let interest = Interest::Tables {
+            scope: Arc::new(scope.clone()),
+            reads_progress: self.spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some()),
+            urgency,
+        };
+        let from = start.position.gtids();
+        let relay = self.history.relay.clone();
+        let replay = relay.map(|log| relay::replay(log, endpoint.clone(), from.clone()));
+        let dumps = Arc::clone(source.dumps());
+        let entries = Subscription::open(dumps, start.source_uuid.clone(), from.clone(), interest, replay).await?;
+        let reader = BinlogReader::new(entries, scope);
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
         Ok(reader.for_sink(&self.spec.sink))
     }
@@ -504,7 +521,7 @@ async fn read_changes(mut reader: impl ChangeReader, mut pump: Pump) -> (FlowErr
         Ok(()) => {
             // Close the reader, because events after a schema change cannot be decoded until the sink has computed the new
             // definitions.
-            reader.close().await;
+            drop(reader);
             let _kept = pump;
             std::future::pending().await
         }

@@ -80,8 +80,8 @@ impl FollowStart {
         acknowledged: &TransactionSet,
         reverse_position: Option<&TransactionSet>,
     ) -> Result<Self, Error> {
-        let executed = positions::executed(owner.control(), PositionForm::Gtids).await?;
-        let purged = positions::purged(owner.control(), PositionForm::Gtids).await?;
+        let executed = positions::executed(&mut *owner.control().await?, PositionForm::Gtids).await?;
+        let purged = positions::purged(&mut *owner.control().await?, PositionForm::Gtids).await?;
         let is_readable = |applied: &TransactionSet| {
             let is_own = |(source, _): (&SourceId, _)| source.server_uuid().as_deref() == Some(owner.server_uuid());
             purged.is_subset_of(applied) && !applied.subtract(&executed).sources().any(is_own)
@@ -106,7 +106,7 @@ impl FollowStart {
 /// Returns the error for local changes that the target's binary log no longer has. `missing` describes them.
 pub(super) fn log_gap_error(owner: &mut Owner, missing: String) -> Error {
     Error::BinlogPurged {
-        address: owner.control().address().to_owned(),
+        address: owner.address(),
         missing,
         is_skippable: false,
     }

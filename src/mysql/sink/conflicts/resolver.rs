@@ -182,7 +182,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// Starts following the target's own changes after `acknowledged`, unless they are already being followed.
     pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &TransactionSet) -> Result<(), Error> {
-        let (owner, _, progress) = self.committer.split();
+        let (owner, progress) = self.committer.owner_and_progress();
         let progress = progress.get();
         // The reverse job may have been given a new position, from which the log can be read.
         let is_outdated = |local: &mut LocalWrites| local.gap().is_some_and(|gap| gap != acknowledged);
@@ -204,7 +204,7 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &self.state.local_writes else {
             return Ok(None);
         };
-        local.caught_up(self.committer.owner().control()).await.map(Some)
+        local.caught_up(&mut *self.committer.owner().control().await?).await.map(Some)
     }
 
     /// Fails if a row in this group also has a local change on the target that the source had not yet received when it changed
@@ -213,10 +213,10 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
-        let locks = lock_statements(group, self.tables, self.committer.session().limits()).map_err(GroupFailure::Other)?;
-        self.committer.session().execute(&locks).await?;
+        let locks = lock_statements(group, self.tables, self.committer.limits().await?).map_err(GroupFailure::Other)?;
+        self.committer.session().await?.execute(&locks).await?;
         local
-            .catch_up(self.committer.owner().control())
+            .catch_up(&mut *self.committer.owner().control().await?)
             .await
             .map_err(GroupFailure::Other)?;
         if local.collides(group).await.map_err(GroupFailure::Other)? {
@@ -241,14 +241,18 @@ impl<'a> ConflictResolver<'a> {
         }
         let mark = self.committer.committed().origin_mark(self.committer.owner_ref(), &next);
         let outcome = async {
-            self.committer.session().execute_marked(mark.as_deref(), statements).await?;
+            self.committer
+                .session()
+                .await?
+                .execute_marked(mark.as_deref(), statements)
+                .await?;
             self.check_local_writes(group).await?;
             self.committer
                 .commit_open(self.committer.committed().conflicts().clone(), next, group.commit_us)
                 .await
         };
         let outcome = outcome.await;
-        match self.committer.session().rollback_on_error(outcome).await {
+        match self.committer.session().await?.rollback_on_error(outcome).await {
             // Retry one source transaction at a time, because smaller transactions hold fewer locks that could block applications
             // on the target.
             Err(failure) if failure.error().is_some_and(Error::is_lock_conflict) => Err(GroupFailure::NEEDS_REPLAY),
@@ -310,7 +314,7 @@ impl<'a> ConflictResolver<'a> {
         let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
             return Ok(());
         };
-        local.catch_up(self.committer.owner().control()).await?;
+        local.catch_up(&mut *self.committer.owner().control().await?).await?;
         if !local.has_change_in_transit(id, kind, acknowledged).await {
             return Ok(());
         }
@@ -358,7 +362,7 @@ impl<'a> ConflictResolver<'a> {
                 return Ok(());
             };
             // The rows are locked now, so all their local changes are in the log.
-            local.catch_up(self.committer.owner().control()).await?;
+            local.catch_up(&mut *self.committer.owner().control().await?).await?;
             let count = changes.len();
             for change in std::mem::take(&mut changes) {
                 if !local.is_concurrent(acknowledged, change).await? {
@@ -405,7 +409,7 @@ impl<'a> ConflictResolver<'a> {
                 Ok(()) => return Ok(self.committer.committed().get().seq),
                 Err(error) => {
                     if !error.is_connection_gone() {
-                        self.committer.session().rollback().await?;
+                        self.committer.rollback().await?;
                     }
                     if tries >= LOCK_ATTEMPTS || !error.is_lock_conflict() {
                         return Err(error);
@@ -439,7 +443,7 @@ impl<'a> ConflictResolver<'a> {
             match &self.state.local_writes {
                 Some(local) if local.is_concurrent(part.acknowledged.as_deref(), change).await? => {
                     self.write_batches(&std::mem::take(&mut run), conflicts).await?;
-                    self.committer.keep_alive().await?;
+                    self.committer.keep_alive()?;
                     self.resolve_row(part, change, conflicts).await?;
                 }
                 _ => run.push(change),
@@ -451,13 +455,13 @@ impl<'a> ConflictResolver<'a> {
     async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
         let mut stride = Bisector::over(0..changes.len());
         while let Some(batch) = stride.batch() {
-            self.committer.keep_alive().await?;
+            self.committer.keep_alive()?;
             let is_clean = match &changes[batch] {
                 [change] => self.write_row(change, conflicts).await?,
                 batch => {
                     let statements = self
                         .tables
-                        .batch_statements(batch.iter().copied(), self.committer.session().limits())?;
+                        .batch_statements(batch.iter().copied(), self.committer.limits().await?)?;
                     self.try_batch(&statements).await?
                 }
             };
@@ -471,6 +475,7 @@ impl<'a> ConflictResolver<'a> {
         match self
             .committer
             .session()
+            .await?
             .execute_marked(Some("SAVEPOINT batch"), statements)
             .await
         {
@@ -495,11 +500,11 @@ impl<'a> ConflictResolver<'a> {
         let keys: Vec<(SchemaId, KeyChange)> = first_changes.into_iter().map(|((table, _), first)| (table, first)).collect();
         let mut stride = Bisector::over(0..keys.len());
         while let Some(batch) = stride.batch() {
-            self.committer.keep_alive().await?;
+            self.committer.keep_alive()?;
             let is_as_expected = match &keys[batch] {
-                [(table, first)] => self.row_writer(*table)?.lock(*table, first).await?,
+                [(table, first)] => self.row_writer(*table).await?.lock(*table, first).await?,
                 batch => {
-                    let statements = lock_keys(batch, self.tables, self.committer.session().limits(), RowCheck::Key)?;
+                    let statements = lock_keys(batch, self.tables, self.committer.limits().await?, RowCheck::Key)?;
                     self.try_batch(&statements).await?
                 }
             };
@@ -508,7 +513,7 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
-        local.catch_up(self.committer.owner().control()).await
+        local.catch_up(&mut *self.committer.owner().control().await?).await
     }
 
     /// Writes a change, or the conflicting local version if that version wins. If the row's key changes, the old key and the new
@@ -530,7 +535,12 @@ impl<'a> ConflictResolver<'a> {
         }
         for (resolved, touched) in keys {
             match resolved {
-                Some(resolved) => conflicts.push(self.row_writer(table)?.write_resolved(table, &touched, resolved).await?),
+                Some(resolved) => conflicts.push(
+                    self.row_writer(table)
+                        .await?
+                        .write_resolved(table, &touched, resolved)
+                        .await?,
+                ),
                 None if touched.is_whole => {
                     self.write_row(&touched.to_change(table), conflicts).await?;
                 }
@@ -567,7 +577,8 @@ impl<'a> ConflictResolver<'a> {
             let is_compared = self.state.replayed_gtid.is_empty();
             let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);
             match self
-                .row_writer(change.table())?
+                .row_writer(change.table())
+                .await?
                 .apply_over_stale(change, &displacement)
                 .await?
             {
@@ -598,7 +609,7 @@ impl<'a> ConflictResolver<'a> {
                 StaleWrite::Blocked => {}
             }
         }
-        let Some(conflict) = self.row_writer(change.table())?.apply_one(change).await? else {
+        let Some(conflict) = self.row_writer(change.table()).await?.apply_one(change).await? else {
             return Ok(true);
         };
         conflicts.push(conflict);
@@ -613,7 +624,7 @@ impl<'a> ConflictResolver<'a> {
             .filter(|order| order.gtid.to_string() == self.state.replayed_gtid)
     }
 
-    fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
+    async fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
         let policy = self.tables.policy();
         // In two-way replication, the policy applies only to concurrent changes. If any other conflict were resolved
         // automatically, the other site would not know about it, and the sites would diverge.
@@ -629,10 +640,10 @@ impl<'a> ConflictResolver<'a> {
             .paused
             .iter()
             .any(|(gtid, _)| *gtid == self.state.replayed_gtid);
-        let (owner, session, _) = self.committer.split();
+        let (owner, session, _) = self.committer.split().await?;
         Ok(RowWriter {
             apply: session,
-            control: owner.control(),
+            owner,
             table: self.tables.get(table)?,
             sql: &self.tables.get(table)?.sql,
             tables: self.tables.folding(),
@@ -661,7 +672,7 @@ impl<'a> ConflictResolver<'a> {
         {
             return Err(error);
         }
-        self.committer.session().rollback().await?;
+        self.committer.rollback().await?;
         let next = self.committer.committed().next();
         self.commit_resolved(conflicts, transaction, next, 0).await?;
         Err(reported)
@@ -695,7 +706,7 @@ impl<'a> ConflictResolver<'a> {
             return Ok(recorded);
         }
         let author = self.order().map(|order| order.author.clone()).unwrap_or_default();
-        let (owner, session, _) = self.committer.split();
+        let (owner, session, _) = self.committer.split().await?;
         let meta = owner.meta();
         let job = owner.job();
         let session = session.session();

@@ -21,10 +21,10 @@ use crate::core::table::schema::{SchemaId, TableName};
 use crate::mysql::canonical::{self, RowEncoder};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;
-use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::local_writes::ResolvedChange;
 use crate::mysql::sink::conflicts::row_display::{display, unreadable};
 use crate::mysql::sink::conflicts::stale_tables::Displacement;
+use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::generated_zone::COMPARISON;
 use crate::mysql::sink::rows::row_events::is_row_event;
@@ -103,8 +103,7 @@ impl RowConflict {
 /// Writes the changes of one table one by one, and inspects the rows that conflict with them.
 pub(crate) struct RowWriter<'a> {
     pub apply: &'a mut ApplySession,
-    /// Session for queries about the table's definition.
-    pub control: &'a mut Session,
+    pub owner: &'a Owner,
     pub table: &'a TargetTable,
     pub sql: &'a TableSql,
     pub tables: &'a GroupTables,
@@ -648,7 +647,7 @@ impl RowWriter<'_> {
     }
 
     fn overwrite_failed(&self) -> Error {
-        self.control.unexpected(
+        self.owner.unexpected(
             format!(
                 "a row of {} that conflicts on a unique key over expressions",
                 self.sql.quoted_name()
@@ -695,7 +694,7 @@ impl RowWriter<'_> {
              AND non_unique = 0 ORDER BY index_name, seq_in_index",
             quote::table_condition(&schema.name)
         );
-        let parts: Vec<(String, Option<String>, Option<u64>)> = self.control.rows(sql).await?;
+        let parts: Vec<(String, Option<String>, Option<u64>)> = self.owner.control().await?.rows(sql).await?;
         let mut keys = Vec::new();
         for key in parts.chunk_by(|one, other| one.0 == other.0) {
             let conditions = key.iter().map(|(_, column, prefix)| match column {

@@ -54,10 +54,12 @@ pub(crate) struct Displacement {
 impl StaleTable {
     /// Reads what the target has now.
     pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
-        let (owner, _, progress) = committer.split();
+        let (owner, progress) = committer.owner_and_progress();
         let source = progress.table(id)?;
         let table = source.on_target().into_owned();
-        let current = inspect::definition(owner.control(), &table.name).await?.unwrap_or_default();
+        let current = inspect::definition(&mut *owner.control().await?, &table.name)
+            .await?
+            .unwrap_or_default();
         let writers = shared::writers(owner, &progress.get().tables, source).await?;
         let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
             None => "TRUE".to_owned(),

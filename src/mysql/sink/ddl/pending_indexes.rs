@@ -182,7 +182,7 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Commi
             .map(|index| format!("DROP KEY {}", quote::identifier(&index.name)))
             .collect();
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), drops.join(", "));
-        let session = committer.session().session();
+        let session = committer.session().await?.session();
         // With `foreign_key_checks` off, older servers would drop an index even if a foreign key needs it.
         session.execute("SET SESSION foreign_key_checks = 1").await?;
         match session.execute(sql).await {

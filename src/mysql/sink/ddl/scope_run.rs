@@ -57,7 +57,7 @@ impl KeepAlive {
     /// Sends a heartbeat if one is due. Call it between steps, while no row is being written.
     async fn ping_if_due(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if self.at.elapsed() >= KEEPALIVE_INTERVAL {
-            committer.owner().send_heartbeat().await?;
+            committer.owner().send_heartbeat();
             self.at = Instant::now();
         }
         Ok(())
@@ -84,11 +84,11 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         owner.set_source(&restart.source_uuid);
         let origin = owner.origin().clone();
         inside.push(format!("DELETE FROM {}", owner.meta().job_rows("ddl_journal", owner.job())));
-        committer.session().session().set_origin(origin);
+        committer.session().await?.session().set_origin(origin);
     }
     let mut copy = Vec::new();
     let mut change = change.clone();
-    ddl_session::relax_checks(committer.session().session()).await?;
+    ddl_session::relax_checks(committer.session().await?.session()).await?;
     let mut alive = KeepAlive::new();
     let is_kept = |table: &TableSchema| {
         change
@@ -104,7 +104,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         let known = known.filter(|known| known.target_name() == by.table.target_name());
         by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
         by.table.state.keeps_rows |= is_restart && registry.skips_truncate();
-        let exists = known.is_some() && table_exists(committer.owner().control(), by.table.target_name()).await?;
+        let exists = known.is_some() && table_exists(&mut *committer.owner().control().await?, by.table.target_name()).await?;
         let mut manager = TableManager::new(committer, registry);
         let prepared = if exists {
             // A table that leaves the job now still has its rows on the target.
@@ -122,7 +122,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
             let owner = committer.owner();
             let meta = owner.meta().clone();
             let job = owner.job().clone();
-            shared_store::forget(owner.control(), &meta, &job, Some(by.table.target_name())).await?;
+            shared_store::forget(&mut *owner.control().await?, &meta, &job, Some(by.table.target_name())).await?;
         }
         let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
         copy.push(CopyRow {
@@ -145,7 +145,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
     for table in &given_up {
         let meta = committer.owner().meta().clone();
-        staging::detach(committer.session().session(), &meta, table).await?;
+        staging::detach(committer.session().await?.session(), &meta, table).await?;
     }
     TableManager::new(committer, registry).register_tables().await?;
     drop_plain_indexes(&made, committer).await?;
@@ -230,7 +230,7 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
         .filter(is_related)
         .map(|table| table.on_target().into_owned())
         .collect();
-    let session = committer.session().session();
+    let session = committer.session().await?.session();
     ddl_session::relax_checks(session).await?;
     let filled = table.on_target();
     create::drop_table(session, &meta, &filled.name).await?;
@@ -269,7 +269,7 @@ async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationT
 }
 
 async fn truncate(quoted_table: &str, committer: &mut Committer) -> Result<(), Error> {
-    let session = committer.session().session();
+    let session = committer.session().await?.session();
     let sql = format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}");
     session.execute(sql).await?;
     let truncated = session.execute(format!("TRUNCATE TABLE {quoted_table}")).await;

@@ -2,6 +2,7 @@
 
 pub mod conflict_store;
 pub(crate) mod fence;
+pub(crate) mod heartbeats;
 pub mod meta;
 pub(crate) mod progress_commit;
 pub(crate) mod progress_store;

@@ -256,12 +256,13 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
 }
 
 /// Returns the statement that updates the heartbeat of an owner that has nothing to commit.
-pub(crate) fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
+pub(crate) fn heartbeat_statement(meta: &Meta, owners: &[(&JobId, Epoch)]) -> String {
+    let row = |(job, epoch): &(&JobId, Epoch)| format!("({}, {epoch}, NOW(6))", job_values(job));
     format!(
-        "INSERT INTO {} (job, incarnation, epoch, sent_at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \
+        "INSERT INTO {} (job, incarnation, epoch, sent_at) VALUES {} ON DUPLICATE KEY UPDATE \
          sent_at = IF(VALUES(epoch) >= epoch, VALUES(sent_at), sent_at), epoch = GREATEST(epoch, VALUES(epoch))",
         meta.table("heartbeat"),
-        job_values(job)
+        owners.iter().map(row).collect::<Vec<_>>().join(", ")
     )
 }
 

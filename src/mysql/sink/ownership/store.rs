@@ -5,6 +5,7 @@
 //! its own session. `fence` enforces the epoch rules. Fencing out, adopting and purging all evict the current owner first.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use tracing::warn;
 
@@ -23,6 +24,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::{conflict_store, progress_store, shared_store};
+use crate::mysql::sink::session_pool::SessionPool;
 
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
@@ -49,11 +51,18 @@ impl ReportKind {
 pub struct Ownership {
     sink: MysqlSink,
     meta: Meta,
+    /// Used to read fences, because a peer reads those of all jobs at once when their owner has failed.
+    pool: Arc<SessionPool>,
 }
 
 impl Ownership {
     pub fn new(sink: &MysqlSink) -> Self {
+        Self::with_pool(sink, SessionPool::new(sink.endpoint.clone()))
+    }
+
+    pub(crate) fn with_pool(sink: &MysqlSink, pool: Arc<SessionPool>) -> Self {
         Self {
+            pool,
             sink: sink.clone(),
             meta: Meta::new(&sink.meta_schema),
         }
@@ -218,19 +227,15 @@ impl OwnershipStore for Ownership {
     type Error = Error;
 
     async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Error> {
-        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let mut session = self.pool.borrow().await?;
         // Do not check first whether the table exists. A table that is briefly hidden from the account would look missing,
         // and the owner would appear to have lost the fence.
-        let row = match fence::read(&mut session, &self.meta, job).await {
-            Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => None,
+        match fence::read(&mut session, &self.meta, job).await {
+            Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
             // A missing column suggests another version of the meta schema. If so, `exists` fails with a clearer error.
-            Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => {
-                return self.meta.exists(&mut session).await.and(Err(error));
-            }
-            read => read?,
-        };
-        session.close().await;
-        Ok(row)
+            Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => self.meta.exists(&mut session).await.and(Err(error)),
+            read => read,
+        }
     }
 
     async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Error> {

@@ -22,7 +22,7 @@ use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::TARGET_NAME;
-use crate::mysql::preflight::{WallClock, access, pair, read_clock, settings};
+use crate::mysql::preflight::{WallClock, access, connections, pair, read_clock, settings};
 use crate::mysql::session::Session;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::tables::cascade_check;
@@ -61,6 +61,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
     let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
     target_details(&mut session, &grants, &tables, findings).await?;
     findings.push(target_sessions::check(&mut session, spec, &grants).await?);
+    findings.push(connections::check(&mut session, &grants, "target", &endpoint.user, question.other_jobs).await?);
     if let Some(source) = source {
         findings.extend(pair::check(&mut session, spec, sink, source).await?);
         let begun = if question.is_known {

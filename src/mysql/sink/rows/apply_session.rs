@@ -10,6 +10,7 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::FAILING_EXPRESSION;
 use crate::mysql::schema::inspect;
@@ -101,6 +102,12 @@ pub enum GroupFailure {
     Other(Error),
 }
 
+impl From<Error> for GroupFailure {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
 impl GroupFailure {
     /// A failure that requests a row-by-row replay of the group. It is represented as a wrong row count, which has the same
     /// effect.
@@ -123,6 +130,12 @@ impl GroupFailure {
 /// unknown number of rows, because those may take as long as all other statements together.
 fn needs_own_packet(statement: &CheckedStatement) -> bool {
     is_row_event(statement) || (statement.expected == ANY_COUNT && statement.key.is_none())
+}
+
+/// Returns the tables that the statements write with row events, each once.
+pub(crate) fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator<Item = &TableName> {
+    let events = statements.iter().filter(|statement| is_row_event(statement));
+    events.map(|statement| &statement.table.schema.name).unique()
 }
 
 /// The purpose of a statement in a packet.
@@ -153,6 +166,10 @@ impl ApplySession {
 
     pub fn session(&mut self) -> &mut Session {
         &mut self.session
+    }
+
+    pub(crate) fn into_session(self) -> Session {
+        self.session
     }
 
     pub(crate) fn idle_time(&self) -> Duration {
@@ -247,16 +264,26 @@ impl ApplySession {
 
     /// Runs statements inside the transaction, in packets, and checks every count.
     pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        self.execute_more(statements, &[]).await
+    }
+
+    /// Like `execute`, in a transaction that has already sent row events for the `locked` tables.
+    pub(crate) async fn execute_more(
+        &mut self,
+        statements: &[CheckedStatement],
+        locked: &[TableName],
+    ) -> Result<(), GroupFailure> {
         let outcome = self.execute_packets(statements).await;
         self.with_settings_restored(statements, outcome).await?;
-        self.check_tool_triggers(statements).await.map_err(GroupFailure::Other)
+        self.check_tool_triggers(statements, locked)
+            .await
+            .map_err(GroupFailure::Other)
     }
 
     /// Fails if row events have bypassed the triggers of an online schema change. The next stream writes that table with SQL.
     /// The check follows the events, whose metadata locks prevent the creation of a trigger until the transaction ends.
-    async fn check_tool_triggers(&mut self, statements: &[CheckedStatement]) -> Result<(), Error> {
-        let events = statements.iter().filter(|statement| is_row_event(statement));
-        let tables: Vec<_> = events.map(|statement| &statement.table.schema.name).unique().collect();
+    async fn check_tool_triggers(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), Error> {
+        let tables: Vec<_> = row_event_tables(statements).filter(|table| !locked.contains(table)).collect();
         let Some(table) = inspect::with_tool_triggers(&mut self.session, &tables).await?.pop() else {
             return Ok(());
         };

@@ -49,9 +49,9 @@ impl SharedTableWriter {
 pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
     let meta = owner.meta().clone();
     let job = owner.job().clone();
-    let others = others(owner.control(), &meta, &job, tables, table).await?;
+    let others = others(&mut *owner.control().await?, &meta, &job, tables, table).await?;
     let has_loop_guard = owner.has_loop_guard();
-    classify(owner.control(), &meta, &job, table, &others, has_loop_guard).await
+    classify(&mut *owner.control().await?, &meta, &job, table, &others, has_loop_guard).await
 }
 
 /// Like `writers`, given the result of `others`.
@@ -87,7 +87,7 @@ pub(crate) async fn possibly_shared(owner: &mut Owner, targets: &[TableName]) ->
         owner.meta().table("table_definition"),
         quote::text(&owner.job().name.0)
     );
-    let of_others = owner.control().rows::<String>(sql).await?;
+    let of_others = owner.control().await?.rows::<String>(sql).await?;
     let of_others = of_others.iter().map(|name| name.to_lowercase());
     let writers = of_others.chain(targets.iter().map(fold_case)).counts();
     Ok(targets.iter().filter(|name| writers[&fold_case(name)] > 1).cloned().collect())

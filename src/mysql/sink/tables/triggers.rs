@@ -41,7 +41,10 @@ impl Trigger {
 /// # Errors
 /// `Unsuitable` with the statement that grants the privilege; or a query failed.
 pub(crate) async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
-    let Some(fix) = Grants::read(owner.control()).await?.missing_grants(&["TRIGGER"], tables) else {
+    let Some(fix) = Grants::read(&mut *owner.control().await?)
+        .await?
+        .missing_grants(&["TRIGGER"], tables)
+    else {
         return Ok(());
     };
     Err(Error::Unsuitable {
@@ -56,7 +59,10 @@ pub(crate) async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -
 
 /// Logs a warning if the account cannot see triggers, which means that the privilege was revoked after the job started.
 pub(crate) async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
-    if let Some(fix) = Grants::read(owner.control()).await?.missing_grants(&["TRIGGER"], tables) {
+    if let Some(fix) = Grants::read(&mut *owner.control().await?)
+        .await?
+        .missing_grants(&["TRIGGER"], tables)
+    {
         warn!(job = %owner.job(), %fix, "the job's account cannot see triggers on the target; if any triggers exist, the rows \
             that they write may be written twice");
     }
@@ -69,14 +75,14 @@ pub(crate) async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> R
 /// `Unsuitable` if there are triggers that may not be dropped; the error names the triggers of the first affected table. Also
 /// fails if a statement fails.
 pub(crate) async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: bool) -> Result<(), Error> {
-    let triggers = triggers(owner.control(), tables).await?;
+    let triggers = triggers(&mut *owner.control().await?, tables).await?;
     let Some(first) = triggers.first() else { return Ok(()) };
     if !are_dropped {
         return Err(refused(&first.table, &triggers));
     }
     let table = owner.meta().table(DROPPED);
     let sql = format!("CREATE TABLE IF NOT EXISTS {table} {DROPPED_DEFINITION}");
-    owner.control().execute(sql).await?;
+    owner.control().await?.execute(sql).await?;
     for trigger in &triggers {
         drop_trigger(owner, trigger).await?;
     }
@@ -86,7 +92,7 @@ pub(crate) async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: 
 /// Saves the trigger's definition, then drops the trigger.
 async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error> {
     let sql = format!("SHOW CREATE TRIGGER {}", trigger.quoted());
-    let row = match owner.control().first::<mysql_async::Row>(sql).await {
+    let row = match owner.control().await?.first::<mysql_async::Row>(sql).await {
         Err(error) if error.server_code() == Some(NO_SUCH_TRIGGER) => return Ok(()),
         other => other?,
     };
@@ -96,7 +102,7 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
             .and_then(Result::ok)
     };
     let Some((sql_mode, definition)) = text(1).zip(text(2)) else {
-        return Err(owner.control().unexpected(
+        return Err(owner.unexpected(
             format!("no definition of trigger {}", trigger.quoted()),
             "the definition needed to recreate the trigger",
         ));
@@ -111,9 +117,9 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
         quote::text(&sql_mode),
         quote::text(&definition)
     );
-    owner.control().execute(sql).await?;
+    owner.control().await?.execute(sql).await?;
     let sql = format!("DROP TRIGGER IF EXISTS {}", trigger.quoted());
-    owner.control().execute(sql).await?;
+    owner.control().await?.execute(sql).await?;
     warn!(job = %owner.job(), object = %trigger.quoted(), "dropped a trigger on the target");
     Ok(())
 }

@@ -33,8 +33,9 @@ use crate::mysql::error::Error;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress, copied};
 use crate::mysql::sink::committer::CommitFrame;
+use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure, row_event_tables};
 use crate::mysql::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::mysql::sink::rows::statement::CheckedStatement;
 use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables};
@@ -42,8 +43,6 @@ use crate::mysql::sink::writer::TransactionWriter;
 
 /// Time between two samples of the target's load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// The server or the account has reached its limit of connections.
-const TOO_MANY_CONNECTIONS: [u16; 3] = [1040, 1203, 1226];
 /// Consecutive failures after which groups are applied serially for a while (docs/algorithms/fenced-commit.md).
 const GROUP_FAILURES_MAX: u32 = 2;
 /// Number of groups that are applied serially after `GROUP_FAILURES_MAX` consecutive failures.
@@ -279,7 +278,7 @@ impl CommitQueue {
             return Ok(());
         }
         self.load_sampled_at = Instant::now();
-        let load = ServerLoad::read(owner.control()).await?;
+        let load = ServerLoad::read(&mut *owner.control().await?).await?;
         let others = load.threads_running.saturating_sub(self.in_flight.len() as u64);
         let is_busy = self.max_threads_running.is_exceeded_by(others) || load.is_short_of_connections;
         if is_busy && self.concurrency.limit() > 1 {
@@ -294,7 +293,7 @@ impl CommitQueue {
     pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
         match self.connection(owner).await {
             Ok(session) => self.release(session),
-            Err(error) if !self.is_empty() && error.server_code().is_some_and(|code| TOO_MANY_CONNECTIONS.contains(&code)) => {
+            Err(error) if !self.is_empty() && error.is_connection_limit() => {
                 let connections = self.refusals.record(self.began.elapsed(), self.in_flight.len());
                 self.concurrency.set_max(connections);
                 self.concurrency.reduce_to(connections);
@@ -304,6 +303,16 @@ impl CommitQueue {
             Err(error) => return Err(error),
         }
         Ok(true)
+    }
+
+    /// While the target refuses new connections, gives an idle one to a committer that would have to open its own.
+    pub(crate) fn lend_if_limited(&mut self, committer: &mut Committer) {
+        if self.writer_limit().is_some()
+            && !committer.has_session()
+            && let Some(session) = self.idle.pop()
+        {
+            committer.restore_session(session);
+        }
     }
 
     /// Closes idle connections before other work needs new ones.
@@ -381,6 +390,7 @@ impl CommitQueue {
             }
             all.push(work);
         }
+        self.lend_if_limited(writer.committer);
         let mut completed = Vec::new();
         for work in all {
             let seq = match &work {
@@ -437,10 +447,8 @@ impl CommitQueue {
 }
 
 async fn close_all(sessions: Vec<ApplySession>, owner: &mut Owner) -> Result<(), Error> {
-    for mut session in sessions {
-        let conn_id = session.session().connection_id();
-        session.close().await;
-        owner.forget(conn_id).await?;
+    for session in sessions {
+        owner.close_session(session.into_session()).await?;
     }
     Ok(())
 }
@@ -480,6 +488,7 @@ impl QueuedTransaction {
     async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
         let Schedule { early, late } = std::mem::take(&mut self.schedule);
         let mark = self.frame.origin_mark.as_deref();
+        let mut locked = Vec::new();
         let executed = match work {
             Work::Group(_) => {
                 let has_events = self.tables.values().any(|table| table.events.is_some());
@@ -489,6 +498,7 @@ impl QueuedTransaction {
                     return Err(GroupFailure::NEEDS_REPLAY);
                 }
                 let statements = self.statements(session, early).map_err(GroupFailure::Other)?;
+                locked.extend(row_event_tables(&statements).cloned());
                 session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
             }
             Work::Chunks(chunks, _) => match chunks.as_slice() {
@@ -505,7 +515,7 @@ impl QueuedTransaction {
             session.rollback().await.map_err(GroupFailure::Other)?;
             return Ok(TransactionOutcome::RolledBack);
         }
-        let executed = session.execute(&late).await;
+        let executed = session.execute_more(&late, &locked).await;
         session.rollback_on_error(executed).await?;
         let began = Instant::now();
         let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;

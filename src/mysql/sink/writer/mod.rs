@@ -36,11 +36,15 @@ impl<'a> TransactionWriter<'a> {
     }
 
     pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+        if group.changes == 0 && group.tables.is_empty() {
+            let next = self.committer.committed().after(group);
+            return Box::pin(self.committer.commit_position(next, group.commit_us)).await;
+        }
         self.table_manager().prepare_row_events().await?;
         self.table_manager().check_cascades(group).await?;
         let statements = self
             .tables
-            .statements(group, GROUP_ROWS_MIN, self.committer.session().limits())?;
+            .statements(group, GROUP_ROWS_MIN, self.committer.limits().await?)?;
         let next = self.committer.committed().after(group);
         match self.resolver().try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
@@ -62,7 +66,7 @@ impl<'a> TransactionWriter<'a> {
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
     pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
         self.table_manager().prepare_row_events().await?;
-        let limits = self.committer.session().limits();
+        let limits = self.committer.limits().await?;
         let statements = self
             .tables
             .get(chunk.table)?
@@ -99,7 +103,7 @@ impl<'a> TransactionWriter<'a> {
 
     async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), Error> {
         if !is_known_to_fail {
-            let statements = self.tables.statements(one, PREFER_SQL, self.committer.session().limits())?;
+            let statements = self.tables.statements(one, PREFER_SQL, self.committer.limits().await?)?;
             let next = self.committer.committed().after(one);
             match self.resolver().try_commit_group(one, &statements, next).await {
                 Ok(_) => return Ok(()),
@@ -111,7 +115,6 @@ impl<'a> TransactionWriter<'a> {
             return Err(self
                 .committer
                 .owner()
-                .control()
                 .unexpected("a group that fails without a transaction", "a group with rows"));
         };
         let gtid = last.gtid.to_string();

@@ -17,17 +17,15 @@ use crate::mysql::sink::committer::HEARTBEAT_INTERVAL;
 use crate::mysql::sink::conflicts::resolver::{ReplayedRows, RowConflicts, SourceTransaction, is_row_error};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::row_events::is_row_event;
+use crate::mysql::sink::rows::statement::StatementLimits;
 use crate::mysql::sink::target_tables::PREFER_SQL;
 use crate::mysql::sink::writer::TransactionWriter;
-use crate::mysql::sink::writer::commit_queue::CommitQueue;
 
-/// A large transaction on the writer's connection. While a part is executing on that connection, the writer uses a spare
-/// connection from the commit queue.
+/// A large transaction on the writer's connection. The task that executes a part holds that connection meanwhile.
 #[derive(Debug)]
 pub struct MultipartTransaction<'a> {
     state: &'a mut MultipartState,
     writer: TransactionWriter<'a>,
-    queue: &'a mut CommitQueue,
 }
 
 /// The state that carries over from one part to the next.
@@ -35,7 +33,8 @@ pub struct MultipartTransaction<'a> {
 pub(crate) struct MultipartState {
     conflicts: RowConflicts,
     in_flight: Option<PartInFlight>,
-    is_begun: bool,
+    /// The limits of the transaction's connection; `None` before its first part.
+    limits: Option<StatementLimits>,
 }
 
 type PartTask = AbortOnDropHandle<(ApplySession, Result<(), GroupFailure>)>;
@@ -49,31 +48,33 @@ struct PartInFlight {
 }
 
 impl<'a> MultipartTransaction<'a> {
-    pub(crate) fn new(state: &'a mut MultipartState, writer: TransactionWriter<'a>, queue: &'a mut CommitQueue) -> Self {
-        Self { state, writer, queue }
+    pub(crate) fn new(state: &'a mut MultipartState, writer: TransactionWriter<'a>) -> Self {
+        Self { state, writer }
     }
 
     /// Begins the transaction. Until `commit` or `abort`, the writer must not write anything else.
     pub async fn begin(&mut self) -> Result<(), Error> {
         self.state.conflicts = RowConflicts::default();
-        self.state.is_begun = false;
+        self.state.limits = None;
         self.writer.table_manager().prepare_row_events().await
     }
 
     /// Sends a part to the server once the previous part has completed. An error rolls back the whole transaction.
     pub async fn submit(&mut self, part: Arc<Group>) -> Result<(), Error> {
-        let limits = self.writer.committer.session().limits();
+        let limits = match self.state.limits {
+            Some(limits) => limits,
+            None => self.writer.committer.limits().await?,
+        };
         let statements = self.writer.tables.statements(&part, 1, limits)?;
         self.complete().await?;
         if let Err(error) = self.writer.table_manager().check_cascades(&part).await {
             return Err(self.writer.committer.abort(GroupFailure::Other(error)).await);
         }
-        if !std::mem::replace(&mut self.state.is_begun, true) {
+        if self.state.limits.replace(limits).is_none() {
             let next = self.writer.committer.committed().after(&part);
             self.writer.committer.write_origin_mark(&next).await?;
         }
-        let spare = self.queue.connection(self.writer.committer.owner()).await?;
-        let mut session = self.writer.committer.replace_session(spare);
+        let mut session = self.writer.committer.take_session().await?;
         let has_events = statements.iter().any(is_row_event);
         let task = tokio::spawn(async move {
             let outcome = match session.session().execute("SAVEPOINT part").await {
@@ -135,12 +136,12 @@ impl<'a> MultipartTransaction<'a> {
         if let Some(PartInFlight { task, .. }) = self.state.in_flight.take() {
             drop(self.join(task).await?);
         }
-        self.writer.committer.session().rollback().await
+        self.writer.committer.rollback().await
     }
 
     /// Collects the result of a part that has finished executing, so that its connection returns to the writer instead of sitting
     /// idle in the finished task.
-    pub(crate) async fn ping(&mut self) -> Result<(), Error> {
+    pub(crate) async fn collect_finished(&mut self) -> Result<(), Error> {
         if self.state.in_flight.as_ref().is_some_and(|part| part.task.is_finished()) {
             self.complete().await?;
         }
@@ -152,19 +153,19 @@ impl<'a> MultipartTransaction<'a> {
         let (session, outcome) = loop {
             tokio::select! {
                 ended = &mut task => break unwrap_join(ended),
-                () = sleep(HEARTBEAT_INTERVAL) => self.writer.committer.keep_alive().await?,
+                () = sleep(HEARTBEAT_INTERVAL) => self.writer.committer.keep_alive()?,
             }
         };
-        self.queue.release(self.writer.committer.replace_session(session));
+        self.writer.committer.restore_session(session);
         Ok(outcome)
     }
 
     /// Applies a part as SQL after the server rejected its row events, so that the server reports what is wrong with the rows.
     async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
         self.writer.committer.execute("ROLLBACK TO SAVEPOINT part").await?;
-        let limits = self.writer.committer.session().limits();
+        let limits = self.writer.committer.limits().await?;
         let statements = self.writer.tables.statements(part, PREFER_SQL, limits)?;
-        match self.writer.committer.session().execute(&statements).await {
+        match self.writer.committer.session().await?.execute(&statements).await {
             Ok(()) => {
                 self.writer.tables.on_row_events_refused(self.writer.committer.owner());
                 Ok(())

@@ -1,6 +1,6 @@
 //! Assembles binlog events into transactions, and refuses what cannot be replicated.
 //!
-//! The reader feeds it one event at a time. Each event yields at most one `ReaderEvent`; further ones come from `next_ready`. It
+//! The reader feeds it one entry at a time. Each entry yields at most one `ReaderEvent`; further ones come from `next_ready`. It
 //! does no IO. A GTID event inside an open transaction means that events were lost: nothing is committed, and the stream is read
 //! again.
 //!
@@ -28,10 +28,10 @@ use crate::mysql::error::{Error, Fix};
 use crate::mysql::error_fix::{GENERATE_OR_OMIT, RESYNC};
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Query, Verb, kind};
+use crate::mysql::source::binlog::framer::{EmptyRange, LogEntry};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
 use crate::mysql::source::binlog::hidden_writes::{self, OtherTables, WriteRisk};
-use crate::mysql::source::binlog::listing::full_offset;
-use crate::mysql::source::binlog::marks::{Mark, TransactionHead, TransactionMarks};
+use crate::mysql::source::binlog::marks::TransactionHead;
 use crate::mysql::source::binlog::prepared::PreparedTransactions;
 use crate::mysql::source::binlog::rows_event::{self, RowsError, TABLE_ID_NONE};
 use crate::mysql::source::binlog::scope::Scope;
@@ -39,6 +39,8 @@ use crate::mysql::source::binlog::statement::{Effect, Statement};
 use crate::mysql::source::binlog::table_map::{self, MapError, TableMaps, table_id};
 use crate::mysql::source::binlog::xid::{self, XaStatement, Xid};
 use crate::mysql::source::binlog::{mariadb, origin_mark};
+
+const REPLICABLE: &str = "row changes, or schema changes that peer can apply";
 
 #[derive(Debug)]
 struct OpenTransaction {
@@ -64,7 +66,8 @@ pub(crate) struct Assembler {
     address: String,
     scope: Scope,
     maps: TableMaps,
-    marks: TransactionMarks,
+    /// The binlog file that is being read.
+    file: String,
     open: Option<OpenTransaction>,
     prepared: PreparedTransactions,
     /// Events that must be emitted before the next binlog event is accepted.
@@ -96,12 +99,6 @@ impl Assembler {
             meta_schema: META_SCHEMA_DEFAULT.to_owned(),
             ..Self::default()
         }
-    }
-
-    /// Configures the assembler for a dump whose transactions are not identified by MySQL GTIDs.
-    #[must_use]
-    pub(crate) fn with_marks(self, marks: TransactionMarks) -> Self {
-        Self { marks, ..self }
     }
 
     /// From now on, reports who wrote each transaction and where its rows are in the binlog, and emits schema changes with their
@@ -160,35 +157,40 @@ impl Assembler {
     /// Completes the check of the pending statement: skips the statement if `doubt` is `None`, and fails otherwise.
     pub(crate) fn resume_checked(&mut self, doubt: Option<WriteRisk>) -> Assembled {
         match (self.unchecked.take(), doubt) {
-            (Some((statement, _)), Some(doubt)) => Err(self.not_replicable(TableImpact::Rows, &doubt.fix(), &statement)),
+            // The text is not quoted, because the secret may forbid the schema to which it writes (P13).
+            (Some(_), Some(doubt)) => Err(self.refused(
+                "a change in statement format to a table outside the job",
+                REPLICABLE,
+                Fix::with_remedy(doubt.fix(), Remedy::Resync),
+            )),
             _ => Ok(None),
         }
     }
 
-    pub(crate) fn push(&mut self, event: &Event) -> Assembled {
-        // An artificial event, which the server generates for the dump, has no position and may have no checksum.
-        if event.header().log_pos() != 0 || self.open.is_some() && event.header().event_type_raw() > kind::ROTATE {
-            event::verify_checksum(event).map_err(|error| self.corrupt(error))?;
-        }
-        match self.marks.read(event).map_err(|error| self.corrupt(error))? {
-            Mark::Known => Ok(None),
-            Mark::Reused(gtid) => self.ignore_reused(&gtid, event),
-            Mark::Begin(head) => {
-                self.details.iter_mut().for_each(|details| details.record(event));
-                self.begin(*head)
+    pub(crate) fn push(&mut self, entry: LogEntry) -> Assembled {
+        match entry {
+            LogEntry::Begin(head) => self.begin(&head),
+            LogEntry::Event(event, end) => self.read(&event, end),
+            LogEntry::Reused(gtid, event) => self.ignore_reused(&gtid, &event),
+            LogEntry::Empty(range) => {
+                self.require_boundary()?;
+                let EmptyRange { last, commit_us, end } = *range;
+                self.set_file(&end.file);
+                self.ready.push_back(ReaderEvent::Commit { position: end });
+                Ok(Some(ReaderEvent::Begin { gtid: last, commit_us }))
             }
-            Mark::None => {
-                let filler = if self.is_at_boundary() {
-                    self.marks.padding(event)
-                } else {
-                    None
-                };
-                let Some((gtid, commit_us)) = filler else {
-                    return self.read(event, self.marks.position().offset);
-                };
-                let position = self.marks.position().clone();
-                self.ready.push_back(ReaderEvent::Commit { position });
-                Ok(Some(ReaderEvent::Begin { gtid, commit_us }))
+            LogEntry::Position(position) => {
+                self.set_file(&position.file);
+                Ok(self.is_at_boundary().then_some(ReaderEvent::Position { position }))
+            }
+        }
+    }
+
+    fn set_file(&mut self, file: &str) {
+        if self.file != file {
+            file.clone_into(&mut self.file);
+            if self.is_at_boundary() {
+                self.maps.clear();
             }
         }
     }
@@ -215,31 +217,6 @@ impl Assembler {
             expected: "increasing GTIDs".into(),
             fix: format!("set gtid_strict_mode = ON and run FLUSH BINARY LOGS on the source, then {RESYNC}").into(),
         })
-    }
-
-    /// Processes the next event inside a compressed transaction. These events have no position or checksum of their own, so `end`
-    /// gives the end of the whole transaction.
-    pub(crate) fn push_inner(&mut self, event: &Event, end: u64) -> Assembled {
-        let is_outer = matches!(
-            event.header().event_type_raw(),
-            kind::GTID
-                | kind::TAGGED_GTID
-                | kind::ANONYMOUS_GTID
-                | kind::ROTATE
-                | kind::HEARTBEAT
-                | kind::HEARTBEAT_V2
-                | kind::FORMAT_DESCRIPTION
-                | kind::STOP
-                | kind::TRANSACTION_PAYLOAD
-        );
-        if is_outer {
-            return Err(self.broken("an event type that is not allowed in a compressed transaction"));
-        }
-        if self.marks.is_duplicate() {
-            return Ok(None);
-        }
-        let end = full_offset(self.marks.position().offset, end);
-        self.read(event, end)
     }
 
     fn read(&mut self, event: &Event, end: u64) -> Assembled {
@@ -283,10 +260,8 @@ impl Assembler {
             }
             kind::TABLE_MAP => self.table_map(body),
             kind::WRITE_ROWS_V1..=kind::DELETE_ROWS_V1 | kind::WRITE_ROWS..=kind::DELETE_ROWS | kind::PARTIAL_UPDATE_ROWS => {
-                // `STMT_END_F` is the lowest bit of the flags, which follow the six bytes of the table ID.
-                let ends_statement = body.get(6).is_some_and(|flags| flags & 1 != 0);
                 let assembled = self.rows(event_kind, body);
-                if ends_statement {
+                if rows_event::ends_statement(body) {
                     self.maps.end_statement();
                 }
                 assembled
@@ -294,14 +269,6 @@ impl Assembler {
             kind::XID => self.commit(end),
             kind::QUERY => self.query(Query::read(body), header.timestamp(), end),
             kind::EXECUTE_LOAD_QUERY => self.query(Query::read_load(body), header.timestamp(), end),
-            kind::ROTATE | kind::HEARTBEAT => {
-                if event_kind == kind::ROTATE && header.log_pos() != 0 {
-                    self.maps.clear();
-                }
-                Ok(self.is_at_boundary().then(|| ReaderEvent::Position {
-                    position: self.position(end),
-                }))
-            }
             kind::XA_PREPARE => self.xa_prepare(body, end),
             other => self.other(other, header.flags_raw()),
         }
@@ -311,11 +278,18 @@ impl Assembler {
         self.open.as_ref().is_some_and(|open| open.is_skipped)
     }
 
-    fn begin(&mut self, head: TransactionHead) -> Assembled {
-        if let Some(open) = &self.open {
-            let reason = format!("transaction {} did not end before the next transaction began", open.gtid);
-            return Err(self.broken(reason));
-        }
+    fn require_boundary(&self) -> Result<(), Error> {
+        self.open.as_ref().map_or(Ok(()), |open| {
+            Err(self.broken(format!(
+                "transaction {} did not end before the next transaction began",
+                open.gtid
+            )))
+        })
+    }
+
+    fn begin(&mut self, head: &TransactionHead) -> Assembled {
+        self.require_boundary()?;
+        self.details.iter_mut().for_each(|details| details.begin(head.server_id));
         self.open = Some(OpenTransaction {
             gtid: head.gtid.clone(),
             commit_us: head.commit_us,
@@ -323,11 +297,11 @@ impl Assembler {
             is_in_body: head.is_in_body,
             is_void: head.is_void,
             has_changes: false,
-            xid: head.xid,
+            xid: head.xid.clone(),
             origin: Origin::default(),
         });
         Ok(Some(ReaderEvent::Begin {
-            gtid: head.gtid,
+            gtid: head.gtid.clone(),
             commit_us: head.commit_us,
         }))
     }
@@ -446,15 +420,8 @@ impl Assembler {
         }))
     }
 
-    /// Ends the open transaction at this offset.
-    fn close(&mut self, end: u64) -> Option<OpenTransaction> {
-        let mut open = self.open.take()?;
-        self.marks.end(&mut open.gtid, end);
-        Some(open)
-    }
-
     fn commit(&mut self, end: u64) -> Assembled {
-        let Some(open) = self.close(end) else {
+        let Some(open) = self.open.take() else {
             return Err(self.broken("the end of a transaction without its beginning"));
         };
         let commit = ReaderEvent::Commit {
@@ -517,7 +484,7 @@ impl Assembler {
             Effect::Refused(_) => Some(ReaderEvent::Statement),
         };
         // The rows of CREATE TABLE … SELECT follow in the same transaction.
-        open.is_in_body |= query.text.ends_with(b" START TRANSACTION");
+        open.is_in_body |= event::is_followed_by_rows(query.text);
         if open.is_in_body {
             return Ok(event);
         }
@@ -552,7 +519,7 @@ impl Assembler {
                     ddl.executed_text = Some(std::mem::replace(&mut ddl.statement, statement.text().to_vec()));
                 }
                 self.open = None;
-                self.marks.end(&mut ddl.gtid, end);
+                ddl.gtid.end_at(&ddl.position);
                 Ok(Some(ReaderEvent::Ddl(ddl)))
             }
             Effect::Refused(TableImpact::Definition) if open.is_skipped => Err(Error::NotSkippable {
@@ -623,7 +590,7 @@ impl Assembler {
         if !self.prepared.insert(xid, gtid) {
             return Err(self.broken(format!("the XA PREPARE of {name}, which is already prepared")));
         }
-        self.close(end);
+        self.open = None;
         let position = self.position(end);
         Ok(Some(ReaderEvent::Prepared { position, xid: name }))
     }
@@ -657,7 +624,7 @@ impl Assembler {
 
     /// Ends the open transaction, along with the prepared XA transaction that it commits or rolls back.
     fn resolved(&mut self, prepared: TransactionId, end: u64) -> ReaderEvent {
-        self.close(end);
+        self.open = None;
         let position = self.position(end);
         ReaderEvent::Resolved { position, prepared }
     }
@@ -706,7 +673,7 @@ impl Assembler {
     }
 
     fn position(&self, offset: u64) -> BinlogPosition {
-        BinlogPosition::new(self.marks.position().file.clone(), offset)
+        BinlogPosition::new(self.file.as_str(), offset)
     }
 
     fn transaction(&self) -> String {
@@ -745,11 +712,7 @@ impl Assembler {
         };
         let (text, schema) = statement.excerpt();
         let found = redactable!("{what}, `{}` in schema `{schema}`", text);
-        self.refused(
-            found,
-            "row changes, or schema changes that peer can apply",
-            Fix::with_remedy(fix, Remedy::Resync),
-        )
+        self.refused(found, REPLICABLE, Fix::with_remedy(fix, Remedy::Resync))
     }
 }
 
@@ -764,6 +727,14 @@ mod tests {
     use crate::core::row::layout::tests::table_of;
     use crate::core::stream::schema_change::DdlStep;
     use crate::core::table::schema::{ColumnKind, SchemaId};
+    use crate::mysql::source::binlog::dump_feed::FeedItem;
+    use crate::mysql::source::binlog::offline::Decoder;
+
+    impl Decoder {
+        fn push(&mut self, event: &Event) -> Assembled {
+            self.push_item(FeedItem::Event(event.clone()))
+        }
+    }
 
     const UUID: [u8; 16] = [0x11; 16];
 
@@ -808,7 +779,7 @@ mod tests {
         event(kind::QUERY, 0, 200, &[&head, &status[..], b"x\0", text.as_bytes()].concat())
     }
 
-    fn assembler() -> Assembler {
+    fn decoder() -> Decoder {
         let table = table_of(
             vec![ColumnKind::Int {
                 bytes: 1,
@@ -816,32 +787,32 @@ mod tests {
             }],
             1,
         );
-        Assembler::new("h:1".into(), Scope::new(vec![(SchemaId(0), table)]))
+        Decoder::new(Scope::new(vec![(SchemaId(0), table)]))
     }
 
     fn refusal(events: &[Event]) -> Error {
-        let mut assembler = assembler();
+        let mut decoder = decoder();
         events
             .iter()
-            .find_map(|event| assembler.push(event).err())
+            .find_map(|event| decoder.push(event).err())
             .expect("one of the events is refused")
     }
 
     #[test]
     fn unrelated_transaction_is_empty() {
-        let mut assembler = assembler();
-        assert!(matches!(assembler.push(&gtid(1)), Ok(Some(ReaderEvent::Begin { .. }))));
-        assert!(matches!(assembler.push(&query("", "BEGIN")), Ok(None)));
+        let mut decoder = decoder();
+        assert!(matches!(decoder.push(&gtid(1)), Ok(Some(ReaderEvent::Begin { .. }))));
+        assert!(matches!(decoder.push(&query("", "BEGIN")), Ok(None)));
         assert!(matches!(
-            assembler.push(&statement("INSERT INTO y VALUES (1)", &["x"])),
+            decoder.push(&statement("INSERT INTO y VALUES (1)", &["x"])),
             Ok(None)
         ));
         assert!(
-            matches!(assembler.push(&event(kind::XID, 0, 300, &[0; 8])), Ok(Some(ReaderEvent::Commit { position })) if position.offset == 300)
+            matches!(decoder.push(&event(kind::XID, 0, 300, &[0; 8])), Ok(Some(ReaderEvent::Commit { position })) if position.offset == 300)
         );
-        assert!(assembler.push(&gtid(2)).unwrap().is_some());
+        assert!(decoder.push(&gtid(2)).unwrap().is_some());
         assert!(matches!(
-            assembler.push(&query("x", "CREATE TABLE y (a INT)")),
+            decoder.push(&query("x", "CREATE TABLE y (a INT)")),
             Ok(Some(ReaderEvent::Commit { .. }))
         ));
     }
@@ -854,10 +825,10 @@ mod tests {
             query("x", "DELETE FROM x.is_referred_to"),
         ];
         for event in refused {
-            let mut assembler = assembler();
-            last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), event]);
-            assert!(assembler.unchecked().is_some(), "only the source can tell");
-            let error = assembler.resume_checked(Some(WriteRisk::Text)).unwrap_err();
+            let mut decoder = decoder();
+            last_of(&mut decoder, &[gtid(1), query("", "BEGIN"), event]);
+            assert!(decoder.assembler.unchecked().is_some(), "only the source can tell");
+            let error = decoder.assembler.resume_checked(Some(WriteRisk::Text)).unwrap_err();
             assert!(error.to_string().contains("statement format"), "{error}");
             assert_eq!(error.disposition(), Disposition::Fatal);
         }
@@ -868,9 +839,9 @@ mod tests {
             let body = [&head[..], &status, b"x\0", b"LOAD DATA INFILE 'f' INTO TABLE y"].concat();
             event(kind::EXECUTE_LOAD_QUERY, 0, 200, &body)
         };
-        let mut assembler = assembler();
-        last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), load("x")]);
-        let error = assembler.push(&load("s")).unwrap_err();
+        let mut decoder = decoder();
+        last_of(&mut decoder, &[gtid(1), query("", "BEGIN"), load("x")]);
+        let error = decoder.push(&load("s")).unwrap_err();
         assert!(error.message().reveal().contains("LOAD DATA INFILE 'f'"), "{error}");
     }
 
@@ -912,9 +883,9 @@ mod tests {
 
     #[test]
     fn ddl_is_one_event_with_gtid_and_session() {
-        let mut assembler = assembler();
-        assembler.push(&gtid(7)).unwrap();
-        let Ok(Some(ReaderEvent::Ddl(ddl))) = assembler.push(&query("s", "ALTER TABLE t ADD c INT")) else {
+        let mut decoder = decoder();
+        decoder.push(&gtid(7)).unwrap();
+        let Ok(Some(ReaderEvent::Ddl(ddl))) = decoder.push(&query("s", "ALTER TABLE t ADD c INT")) else {
             panic!("no schema change")
         };
         assert_eq!(ddl.gtid.to_string(), "11111111-1111-1111-1111-111111111111:7");
@@ -930,30 +901,30 @@ mod tests {
     }
 
     /// Feeds all events to the assembler, and returns the last event that it emits.
-    fn last_of(assembler: &mut Assembler, events: &[Event]) -> Option<ReaderEvent> {
-        events.iter().map(|event| assembler.push(event).unwrap()).last().unwrap()
+    fn last_of(decoder: &mut Decoder, events: &[Event]) -> Option<ReaderEvent> {
+        events.iter().map(|event| decoder.push(event).unwrap()).last().unwrap()
     }
 
-    fn prepare(assembler: &mut Assembler, number: u64, digits: &str, name: &[u8]) -> Option<ReaderEvent> {
+    fn prepare(decoder: &mut Decoder, number: u64, digits: &str, name: &[u8]) -> Option<ReaderEvent> {
         let start = query("", &format!("XA START X'{digits}',X'',1"));
         let end = query("", &format!("XA END X'{digits}',X'',1"));
-        last_of(assembler, &[gtid(number), start, end, xa_prepare(false, name)])
+        last_of(decoder, &[gtid(number), start, end, xa_prepare(false, name)])
     }
 
     #[test]
     fn prepared_transactions_resolve_in_any_order() {
-        let mut assembler = assembler();
+        let mut decoder = decoder();
         for (number, digits, name) in [(1, "61", b"a"), (2, "62", b"b")] {
-            let prepared = prepare(&mut assembler, number, digits, name);
+            let prepared = prepare(&mut decoder, number, digits, name);
             assert!(
                 matches!(&prepared, Some(ReaderEvent::Prepared { position, xid }) if position.offset == 250 && xid.to_string().contains(digits)),
                 "{prepared:?}"
             );
-            assert!(assembler.is_at_boundary());
+            assert!(decoder.assembler.is_at_boundary());
         }
         for (number, end, prepared_by) in [(3, "XA ROLLBACK X'61',X'',1", 1), (4, "XA COMMIT X'62',X'',1", 2)] {
-            let first = last_of(&mut assembler, &[gtid(number), query("", end)]);
-            let resolved = assembler.next_ready().or(first);
+            let first = last_of(&mut decoder, &[gtid(number), query("", end)]);
+            let resolved = decoder.assembler.next_ready().or(first);
             assert!(
                 matches!(&resolved, Some(ReaderEvent::Resolved { prepared, .. }) if prepared.number == prepared_by),
                 "{resolved:?}"
@@ -961,116 +932,121 @@ mod tests {
         }
         // The XID can now be reused.
         assert!(matches!(
-            prepare(&mut assembler, 5, "61", b"a"),
+            prepare(&mut decoder, 5, "61", b"a"),
             Some(ReaderEvent::Prepared { .. })
         ));
     }
 
     #[test]
     fn handles_one_phase_commit_and_unknown_rollback() {
-        let mut assembler = assembler();
+        let mut decoder = decoder();
         let start = query("", "XA START X'61',X'',1");
-        last_of(&mut assembler, &[gtid(1), start, xa_prepare(true, b"a")]);
-        let committed = assembler.next_ready();
+        last_of(&mut decoder, &[gtid(1), start, xa_prepare(true, b"a")]);
+        let committed = decoder.assembler.next_ready();
         assert!(matches!(committed, Some(ReaderEvent::Commit { .. })), "{committed:?}");
-        let passed = last_of(&mut assembler, &[gtid(2), query("", "XA ROLLBACK X'61',X'',1")]);
+        let passed = last_of(&mut decoder, &[gtid(2), query("", "XA ROLLBACK X'61',X'',1")]);
         assert!(matches!(passed, Some(ReaderEvent::Commit { .. })), "{passed:?}");
     }
 
     #[test]
     fn skipped_xa_transaction_stays_prepared() {
-        let mut assembler = assembler();
-        assembler.skip(TransactionSet::parse("11111111-1111-1111-1111-111111111111:1:5").unwrap());
-        let prepared = prepare(&mut assembler, 1, "61", b"a");
+        let mut decoder = decoder();
+        decoder
+            .assembler
+            .skip(TransactionSet::parse("11111111-1111-1111-1111-111111111111:1:5").unwrap());
+        let prepared = prepare(&mut decoder, 1, "61", b"a");
         assert!(matches!(prepared, Some(ReaderEvent::Prepared { .. })), "{prepared:?}");
-        let first = last_of(&mut assembler, &[gtid(2), query("", "XA COMMIT X'61',X'',1")]);
-        let resolved = assembler.next_ready().or(first);
+        let first = last_of(&mut decoder, &[gtid(2), query("", "XA COMMIT X'61',X'',1")]);
+        let resolved = decoder.assembler.next_ready().or(first);
         assert!(matches!(resolved, Some(ReaderEvent::Resolved { .. })), "{resolved:?}");
-        let unknown = last_of(&mut assembler, &[gtid(5), query("", "XA COMMIT X'62',X'',1")]);
+        let unknown = last_of(&mut decoder, &[gtid(5), query("", "XA COMMIT X'62',X'',1")]);
         assert!(matches!(unknown, Some(ReaderEvent::Commit { .. })), "{unknown:?}");
     }
 
     #[test]
     fn xa_rows_are_buffered_until_commit() {
-        let mut assembler = assembler();
+        let mut decoder = decoder();
         let rows = || {
             let table = SchemaId(0);
             let after = Row(vec![0; 9].into());
             vec![Change::Insert { table, after }]
         };
-        last_of(&mut assembler, &[gtid(1), query("", "XA START X'61',X'',1")]);
-        let held = assembler.changes(rows()).unwrap().unwrap();
+        last_of(&mut decoder, &[gtid(1), query("", "XA START X'61',X'',1")]);
+        let held = decoder.assembler.changes(rows()).unwrap().unwrap();
         assert!(
             matches!(&held, ReaderEvent::Held { gtid, .. } if gtid.number == 1),
             "{held:?}"
         );
-        last_of(&mut assembler, &[xa_prepare(false, b"a")]);
-        let release = last_of(&mut assembler, &[gtid(2), query("", "XA COMMIT X'61',X'',1")]);
+        last_of(&mut decoder, &[xa_prepare(false, b"a")]);
+        let release = last_of(&mut decoder, &[gtid(2), query("", "XA COMMIT X'61',X'',1")]);
         assert!(
             matches!(&release, Some(ReaderEvent::Release { gtid, .. }) if gtid.number == 1),
             "{release:?}"
         );
-        let end = assembler.next_ready();
+        let end = decoder.assembler.next_ready();
         assert!(
             matches!(&end, Some(ReaderEvent::Resolved { prepared, .. }) if prepared.number == 1),
             "{end:?}"
         );
-        last_of(&mut assembler, &[gtid(3), query("", "XA START X'62',X'',1")]);
-        let release = last_of(&mut assembler, &[xa_prepare(true, b"b")]);
+        last_of(&mut decoder, &[gtid(3), query("", "XA START X'62',X'',1")]);
+        let release = last_of(&mut decoder, &[xa_prepare(true, b"b")]);
         assert!(
             matches!(&release, Some(ReaderEvent::Release { gtid, .. }) if gtid.number == 3),
             "{release:?}"
         );
-        assert!(matches!(assembler.next_ready(), Some(ReaderEvent::Commit { .. })));
-        assembler.push(&gtid(4)).unwrap();
-        assert!(matches!(assembler.changes(rows()), Ok(Some(ReaderEvent::Changes { .. }))));
+        assert!(matches!(decoder.assembler.next_ready(), Some(ReaderEvent::Commit { .. })));
+        decoder.push(&gtid(4)).unwrap();
+        assert!(matches!(
+            decoder.assembler.changes(rows()),
+            Ok(Some(ReaderEvent::Changes { .. }))
+        ));
     }
 
     #[test]
     fn unknown_xa_commit_is_accepted_only_before_copy_mark() {
-        let mut assembler = assembler();
-        assembler.set_copied_until(Some(assembler.position(200)));
+        let mut decoder = decoder();
+        decoder.assembler.set_copied_until(Some(decoder.assembler.position(200)));
         let unknown = query("", "XA COMMIT X'61',X'',1");
-        let passed = last_of(&mut assembler, &[gtid(1), unknown.clone()]);
+        let passed = last_of(&mut decoder, &[gtid(1), unknown.clone()]);
         assert!(matches!(passed, Some(ReaderEvent::Commit { .. })), "{passed:?}");
-        assembler.set_copied_until(Some(assembler.position(199)));
-        assembler.push(&gtid(2)).unwrap();
-        let error = assembler.push(&unknown).unwrap_err();
+        decoder.assembler.set_copied_until(Some(decoder.assembler.position(199)));
+        decoder.push(&gtid(2)).unwrap();
+        let error = decoder.push(&unknown).unwrap_err();
         assert!(error.message().reveal().contains("XA COMMIT X'61',X'',1"), "{error}");
     }
 
     #[test]
     fn unrelated_create_select_is_skipped() {
-        let mut assembler = assembler();
-        assembler.push(&gtid(1)).unwrap();
+        let mut decoder = decoder();
+        decoder.push(&gtid(1)).unwrap();
         let made = query("x", "CREATE TABLE `y` (a INT) START TRANSACTION");
-        assert!(matches!(assembler.push(&made), Ok(None)));
+        assert!(matches!(decoder.push(&made), Ok(None)));
         let end = event(kind::XID, 0, 300, &[0; 8]);
-        assert!(matches!(assembler.push(&end), Ok(Some(ReaderEvent::Commit { .. }))));
+        assert!(matches!(decoder.push(&end), Ok(Some(ReaderEvent::Commit { .. }))));
     }
 
     #[test]
     fn unknown_event_with_the_ignorable_flag_is_skipped() {
-        assert!(matches!(assembler().push(&event(77, FLAG_IGNORABLE, 0, &[])), Ok(None)));
+        assert!(matches!(decoder().push(&event(77, FLAG_IGNORABLE, 0, &[])), Ok(None)));
     }
 
     #[test]
     fn nested_begin_in_compressed_transaction_is_rejected() {
-        let mut assembler = assembler();
-        assembler.push(&gtid(1)).unwrap();
-        let error = assembler.push_inner(&gtid(2), 500).unwrap_err();
+        let mut decoder = decoder();
+        decoder.push(&gtid(1)).unwrap();
+        let error = decoder.push_item(FeedItem::Inner(gtid(2), 500)).unwrap_err();
         assert_eq!(error.disposition(), Disposition::Retry, "{error}");
     }
 
     #[test]
     fn position_is_reported_only_between_transactions() {
-        let mut assembler = assembler();
+        let mut decoder = decoder();
         let heartbeat_event = event(kind::HEARTBEAT, 0, 0, b"binlog.000007");
-        let Ok(Some(ReaderEvent::Position { position })) = assembler.push(&heartbeat_event) else {
+        let Ok(Some(ReaderEvent::Position { position })) = decoder.push(&heartbeat_event) else {
             panic!("no position")
         };
         assert_eq!(position.file, "binlog.000007");
-        assembler.push(&gtid(1)).unwrap();
-        assert!(matches!(assembler.push(&heartbeat_event), Ok(None)));
+        decoder.push(&gtid(1)).unwrap();
+        assert!(matches!(decoder.push(&heartbeat_event), Ok(None)));
     }
 }

@@ -35,12 +35,13 @@ impl DetailReader {
         self.author
     }
 
+    pub(crate) fn begin(&mut self, server_id: u32) {
+        (self.author.server_id, self.query) = (server_id, None);
+    }
+
     pub(crate) fn record(&mut self, event: &Event) {
         let body = event.data();
         match event.header().event_type_raw() {
-            kind::GTID | kind::TAGGED_GTID | kind::ANONYMOUS_GTID | kind::MARIADB_GTID => {
-                (self.author.server_id, self.query) = (event.header().server_id(), None)
-            }
             kind::QUERY => self.author.thread = body.first_chunk().copied().map_or(0, u32::from_le_bytes),
             found @ (kind::ROWS_QUERY | kind::ANNOTATE_ROWS) if self.reads_queries => {
                 // Skip MySQL's one-byte length field, which is wrong for texts longer than 255 bytes. The text extends to the end

@@ -1,6 +1,6 @@
 //! Splits the bytes of a binlog dump into events.
 //!
-//! `dump_connection` feeds it the bytes from the socket and passes the events to `reader`. It does no IO and holds one event at a
+//! `dump_connection` feeds it the bytes from the socket and passes the events to `dumps`. It does no IO and holds one event at a
 //! time. A compressed transaction is a single event of any size, so it is decompressed as it arrives instead of being buffered
 //! (`payload`).
 
@@ -81,15 +81,20 @@ impl DumpFeed {
         &mut self.raw
     }
 
-    /// Returns the number of buffered bytes after the last event.
-    pub(crate) fn unread(&self) -> usize {
-        self.raw.len()
+    /// Whether no part of the next event has been consumed.
+    pub(crate) fn is_between_events(&self) -> bool {
+        self.content.is_empty() && self.packet_left == 0 && self.payload.is_none() && !self.is_whole
     }
 
     /// The next event. `None` if more bytes are needed.
     pub(crate) fn step(&mut self) -> Result<Option<FeedItem>, FeedError> {
+        self.step_copying(None)
+    }
+
+    /// Like `step`, but appends the consumed bytes to `copy`. No bytes after the returned event are consumed.
+    pub(crate) fn step_copying(&mut self, mut copy: Option<&mut Vec<u8>>) -> Result<Option<FeedItem>, FeedError> {
         loop {
-            self.unpack();
+            self.unpack(copy.as_deref_mut());
             if self.payload.is_some() {
                 return self.payload_step();
             }
@@ -147,14 +152,14 @@ impl DumpFeed {
     }
 
     /// Moves packet payloads to `content`, up to the end of an event.
-    fn unpack(&mut self) {
+    fn unpack(&mut self, mut copy: Option<&mut Vec<u8>>) {
         while !self.is_whole {
             if self.packet_left == 0 {
                 let Some((head, _)) = self.raw.split_first_chunk::<PACKET_HEAD>() else {
                     return;
                 };
                 let length = u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize;
-                self.raw.advance(PACKET_HEAD);
+                self.consume(PACKET_HEAD, copy.as_deref_mut());
                 // An empty packet ends an event whose last packet was full.
                 (self.packet_left, self.is_whole) = (length, length == 0);
                 continue;
@@ -166,7 +171,7 @@ impl DumpFeed {
             self.reserve();
             // Copy instead of using `split_to`, which would create a reference-counted handle for each packet.
             self.content.extend_from_slice(&self.raw[..taken]);
-            self.raw.advance(taken);
+            self.consume(taken, copy.as_deref_mut());
             self.packet_left -= taken;
             self.packet_bytes += taken;
             if self.packet_left == 0 {
@@ -174,6 +179,13 @@ impl DumpFeed {
                 self.packet_bytes = 0;
             }
         }
+    }
+
+    fn consume(&mut self, bytes: usize, copy: Option<&mut Vec<u8>>) {
+        if let Some(copy) = copy {
+            copy.extend_from_slice(&self.raw[..bytes]);
+        }
+        self.raw.advance(bytes);
     }
 
     /// Reserves space for the whole event once its header has arrived. Letting the buffer grow by doubling could temporarily need

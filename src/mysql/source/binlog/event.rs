@@ -166,6 +166,11 @@ impl Verb {
     }
 }
 
+/// Whether a statement is the `CREATE TABLE` that MySQL 8.0.21 and later log before the rows of `CREATE TABLE … SELECT`.
+pub(crate) fn is_followed_by_rows(statement: &[u8]) -> bool {
+    statement.starts_with(b"CREATE TABLE ") && statement.ends_with(b" START TRANSACTION")
+}
+
 /// Position and file name of a Rotate event.
 pub(crate) fn rotation(body: &[u8]) -> Result<(u64, String), CorruptEvent> {
     let mut cursor = ByteCursor::new(body);

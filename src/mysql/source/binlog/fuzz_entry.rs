@@ -6,13 +6,14 @@ use mysql_common::binlog::events::{Event, FormatDescriptionEvent};
 use crate::core::row::change::Row;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
-use crate::mysql::source::binlog::assembler::Assembler;
+use crate::mysql::source::binlog::dump_feed::FeedItem;
+use crate::mysql::source::binlog::offline::Decoder;
 use crate::mysql::source::binlog::scope::Scope;
 
 /// Decodes a stream of events and returns all row images for `table`. Stops at the first event that is refused. Each event in
 /// `stream` consists of a type (1 byte), a length (2 bytes, little-endian) and a body.
 pub(crate) fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
-    let mut assembler = Assembler::new("fuzz:1".into(), Scope::new(vec![(SchemaId(0), table.clone())]));
+    let mut decoder = Decoder::new(Scope::new(vec![(SchemaId(0), table.clone())]));
     let mut rows = Vec::new();
     let mut rest = stream;
     while let Some(([kind, low, high], behind)) = rest.split_first_chunk() {
@@ -20,9 +21,9 @@ pub(crate) fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
         let (body, next) = behind.split_at(length);
         rest = next;
         let Some(event) = event(*kind, body) else { break };
-        match assembler.push(&event) {
+        match decoder.push_item(FeedItem::Event(event)) {
             Ok(first) => {
-                let events = first.into_iter().chain(std::iter::from_fn(|| assembler.next_ready()));
+                let events = first.into_iter().chain(std::iter::from_fn(|| decoder.assembler.next_ready()));
                 rows.extend(events.flat_map(|event| {
                     match event {
                         ReaderEvent::Changes { changes, .. } => changes

@@ -16,10 +16,10 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
+use crate::mysql::source::binlog::dump_connection::{ReaderOptions, explain, open_dump_at};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
 use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};
-use crate::mysql::source::binlog::reader::{ReaderOptions, explain, open_dump_at};
 
 /// Timeout for finding a transaction. The server scans at most one binlog file for it.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);

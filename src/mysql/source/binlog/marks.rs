@@ -28,6 +28,15 @@ pub(crate) struct TransactionHead {
     pub xid: Option<Xid>,
     /// Whether the transaction's statement must be ignored, because it only starts or rolls back a two-phase ALTER on MariaDB.
     pub is_void: bool,
+    /// The `server_id` of the server that first executed the transaction.
+    pub server_id: u32,
+}
+
+impl TransactionHead {
+    /// Compares the commit time too, because a server that was reset issues the same GTIDs again.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.gtid == other.gtid && self.commit_us == other.commit_us
+    }
 }
 
 #[derive(Debug)]
@@ -191,6 +200,7 @@ impl TransactionMarks {
             kind::MARIADB_GTID => mariadb_head(mariadb::GtidEvent::read(event.data(), header.server_id()).ok_or(WRONG)?),
             _ => return Ok(None),
         };
+        head.server_id = header.server_id();
         if head.commit_us == 0 {
             head.commit_us = u64::from(header.timestamp()) * 1_000_000;
             head.local_commit_us = head.commit_us;
@@ -215,6 +225,7 @@ fn mysql_head(event: &GtidEvent) -> TransactionHead {
         is_in_body: false,
         xid: None,
         is_void: false,
+        server_id: 0,
     }
 }
 
@@ -227,5 +238,6 @@ fn mariadb_head(event: mariadb::GtidEvent) -> TransactionHead {
         is_in_body: !event.is_standalone,
         xid: event.xid,
         is_void: event.is_void,
+        server_id: 0,
     }
 }

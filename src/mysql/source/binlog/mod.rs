@@ -2,11 +2,14 @@
 
 pub(crate) mod assembler;
 pub(crate) mod client_charset;
+pub mod delivery;
 mod details;
 pub(crate) mod dump_connection;
 pub(crate) mod dump_feed;
+pub(crate) mod dumps;
 pub(crate) mod event;
 pub(crate) mod extent;
+pub(crate) mod framer;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz_entry;
 mod ghost_rows;
@@ -26,11 +29,13 @@ pub(crate) mod prepared_search;
 pub(crate) mod query_session;
 pub mod reader;
 pub(crate) mod recording;
+pub(crate) mod router;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
 pub(crate) mod start_definitions;
 pub(crate) mod start_position;
 pub(crate) mod statement;
+pub(crate) mod subscription;
 pub(crate) mod system_zone;
 pub(crate) mod table_map;
 pub(crate) mod xid;

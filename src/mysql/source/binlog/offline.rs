@@ -4,20 +4,40 @@
 
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
-use crate::mysql::source::binlog::assembler::Assembler;
+use crate::mysql::source::binlog::assembler::{Assembled, Assembler};
 use crate::mysql::source::binlog::dump_feed::{DumpFeed, FeedItem};
+use crate::mysql::source::binlog::framer::Framer;
 use crate::mysql::source::binlog::scope::Scope;
+
+/// The decoding steps of a reader that has a dump with MySQL GTIDs to itself.
+pub(super) struct Decoder {
+    framer: Framer,
+    pub assembler: Assembler,
+}
+
+impl Decoder {
+    pub(super) fn new(scope: Scope) -> Self {
+        Self {
+            framer: Framer::default(),
+            assembler: Assembler::new("offline".into(), scope),
+        }
+    }
+
+    pub(super) fn push_item(&mut self, item: FeedItem) -> Assembled {
+        self.framer.push(item)?.map_or(Ok(None), |entry| self.assembler.push(entry))
+    }
+}
 
 pub struct OfflineReader {
     feed: DumpFeed,
-    assembler: Assembler,
+    decoder: Decoder,
 }
 
 impl OfflineReader {
     pub fn new(scope: Scope) -> Self {
         Self {
             feed: DumpFeed::new(),
-            assembler: Assembler::new("offline".into(), scope),
+            decoder: Decoder::new(scope),
         }
     }
 
@@ -28,13 +48,13 @@ impl OfflineReader {
     pub fn push(&mut self, packets: &[u8], mut give: impl FnMut(ReaderEvent)) -> Result<(), Error> {
         self.feed.buffer().extend_from_slice(packets);
         loop {
-            let step = match self.feed.step().map_err(|error| self.assembler.broken(error.to_string()))? {
-                Some(FeedItem::Event(event)) => self.assembler.push(&event)?,
-                Some(FeedItem::Inner(event, end)) => self.assembler.push_inner(&event, end)?,
+            let item = self.feed.step();
+            let first = match item.map_err(|error| self.decoder.assembler.broken(error.to_string()))? {
                 Some(FeedItem::End) | None => return Ok(()),
+                Some(item) => self.decoder.push_item(item)?,
             };
-            step.into_iter().for_each(&mut give);
-            while let Some(event) = self.assembler.next_ready() {
+            first.into_iter().for_each(&mut give);
+            while let Some(event) = self.decoder.assembler.next_ready() {
                 give(event);
             }
         }

@@ -28,6 +28,11 @@ pub(crate) enum RowsError {
 /// Table id of the event that only ends a statement.
 pub(crate) const TABLE_ID_NONE: u64 = 0x00ff_ffff;
 
+/// Whether a rows event is the last of its statement. `STMT_END_F` is the lowest bit of the flags, which follow the table ID.
+pub(crate) fn ends_statement(body: &[u8]) -> bool {
+    body.get(6).is_some_and(|flags| flags & 1 != 0)
+}
+
 /// The session had foreign key checks disabled, so the engine did not cascade.
 const NO_FOREIGN_KEY_CHECKS: u16 = 0x02;
 /// The server enforces foreign keys above the storage engine, and logs cascaded changes (9.6).

@@ -334,6 +334,11 @@ impl Scope {
         lost
     }
 
+    /// Whether row changes of a table may matter to the job, as its own rows or through a cascade.
+    pub(super) fn is_affected_by(&self, table: &TableName) -> bool {
+        self.known(table).is_some() || self.catalog.ghost(table).is_some() || !self.lost_cascades(table, None).is_empty()
+    }
+
     /// Returns the ghost table with this name, if any. Its rows are counted but not replicated.
     pub(crate) fn find_ghost(&self, schema: &[u8], table: &[u8]) -> Option<ScopeTable> {
         let mut ghosts = self.catalog.ghosts().iter().map(|ghost| &ghost.definition);

@@ -22,10 +22,10 @@ use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::source::binlog::dump_connection::{ReaderOptions, open_dump};
 use crate::mysql::source::binlog::event::{CorruptEvent, Query, Verb, kind};
 use crate::mysql::source::binlog::marks::{Mark, TransactionHead};
 use crate::mysql::source::binlog::positions::binlog_end;
-use crate::mysql::source::binlog::reader::{ReaderOptions, open_dump};
 use crate::mysql::source::binlog::start_position::next_event;
 use crate::mysql::source::binlog::{mariadb, query_session};
 

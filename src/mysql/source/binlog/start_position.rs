@@ -16,13 +16,13 @@ use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
+use crate::mysql::source::binlog::dump_connection::{ReaderOptions, explain, open_dump_at};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::kind;
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::binlog::listing::{self, EventListing};
 use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};
 use crate::mysql::source::binlog::positions::{self, binlog_end};
-use crate::mysql::source::binlog::reader::{ReaderOptions, explain, open_dump_at};
 
 /// The longest wait for the next event of a file.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -16,9 +16,9 @@ use crate::mysql::source::binlog::scope::{HIDDEN_COLUMN, Scope, ScopeTable};
 
 /// Maximum cached maps before the cache is cleared. The server resends the maps with each statement, so clearing the cache only
 /// means validating them again.
-const MAPS_MAX: usize = 1024;
+pub(super) const MAPS_MAX: usize = 1024;
 /// Maximum cached maps even within a statement. No real statement writes to this many tables.
-const STATEMENT_MAPS_MAX: usize = 16 * MAPS_MAX;
+pub(super) const STATEMENT_MAPS_MAX: usize = 16 * MAPS_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MapError {

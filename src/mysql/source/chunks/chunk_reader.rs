@@ -225,6 +225,10 @@ impl ChunkReader {
         &mut self.session
     }
 
+    pub(crate) async fn close(self) {
+        self.session.close().await;
+    }
+
     /// Runs a query that scans a table and has a small result. Returns `None` if other sessions were waiting for the table; the
     /// caller retries.
     ///

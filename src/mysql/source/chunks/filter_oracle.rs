@@ -81,6 +81,10 @@ impl FilterOracle {
         Ok(())
     }
 
+    pub(crate) fn close_idle(&mut self) {
+        session::close_if_idle(&mut self.session);
+    }
+
     pub(super) async fn session(&mut self) -> Result<&mut Session, Error> {
         if self.session.is_none() {
             let mut session = session::connect_for_rows(&self.spec).await?;

@@ -159,6 +159,10 @@ impl KeyOracle {
         Ok(())
     }
 
+    pub(crate) fn close_idle(&mut self) {
+        session::close_if_idle(&mut self.session);
+    }
+
     async fn session(&mut self) -> Result<&mut Session, Error> {
         if self.session.is_none() {
             let mut session = session::connect(&self.spec).await?;
