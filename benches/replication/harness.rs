@@ -159,6 +159,8 @@ async fn write_backlog(workload: &Workload) {
             let session = async |number: u64| {
                 let (mut conn, mut random) = (servers().source.conn().await, Random(SEED + number));
                 run(&mut conn, "USE bench; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await;
+                // As in Percona's script. Otherwise the replica checks every foreign key again, which `peer` never does.
+                run(&mut conn, "SET foreign_key_checks = 0").await;
                 for at in (number..workload.transactions).step_by(SESSIONS as usize) {
                     let transaction = make(workload, at, &mut random);
                     while let Err(error) = execute_all(&mut conn, &transaction).await {

@@ -112,7 +112,7 @@ pub async fn measure_build(build: &Build, rate: u64, seconds: u64) -> Latency {
     latency
 }
 
-async fn prepare() {
+pub async fn prepare() {
     let tables = &[Table {
         name: "t".into(),
         columns: "id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY, v INT NOT NULL".into(),

@@ -15,6 +15,7 @@ mod copy;
 mod harness;
 mod latency;
 mod link;
+mod many_jobs;
 mod many_tables;
 mod measure;
 mod native;
@@ -147,6 +148,9 @@ async fn main() {
         if options.wants(&format!("latency-{rate}")) {
             latency::run(rate, &options, &builds, &mut report).await;
         }
+    }
+    if options.wants_part("many-jobs", "cost") || options.wants("many-jobs-frozen") {
+        many_jobs::run(&options, &builds).await;
     }
     if options.wants("many-tables") {
         many_tables::run().await;
