@@ -102,7 +102,7 @@ impl Subscriber {
             Some(at) => {
                 let range = &mut self.passed[at];
                 range.last.extend_to(gtid);
-                // The file cannot have changed, because every subscriber is told of a new file.
+                // The file cannot have changed, because every subscriber receives each rotation.
                 (range.commit_us, range.end.offset) = (commit_us, end.offset);
                 self.passed[at..].rotate_left(1);
             }
@@ -151,7 +151,7 @@ pub(crate) struct Router {
     /// What a subscriber receives when it joins the open transaction. Empty between transactions.
     held: Vec<LogEntry>,
     statement_text: Option<LogEntry>,
-    /// The log file that the subscribers were last told of.
+    /// The log file in the last position that was sent to all subscribers.
     file: String,
     /// Whether the server has sent a heartbeat since the last `flush`.
     has_heartbeat: bool,
