@@ -598,29 +598,32 @@ async fn statement_format_writes_are_refused_unless_provably_unrelated() {
     run(&[
         format!("CREATE DATABASE {out}"),
         format!("CREATE TABLE {out}.plain (id INT PRIMARY KEY)"),
-        format!("CREATE TABLE {out}.traced (id INT PRIMARY KEY)"),
+        format!("CREATE TABLE {out}.traced (id INT PRIMARY KEY, v TEXT)"),
         format!(
             "CREATE TRIGGER {out}.tr AFTER INSERT ON {out}.traced FOR EACH ROW INSERT INTO {base}.t VALUES (NEW.id, 'trigger')"
         ),
         format!("CREATE VIEW {out}.v AS SELECT * FROM {base}.t"),
         "SET GLOBAL log_bin_trust_function_creators = 1".into(),
         format!("CREATE FUNCTION {out}.f(i INT) RETURNS INT BEGIN INSERT INTO {base}.t VALUES (i, 'function'); RETURN i; END"),
-        format!("CREATE PROCEDURE {out}.p(i INT) INSERT INTO {out}.v VALUES (i, 'procedure')"),
+        format!("CREATE PROCEDURE {out}.p(i INT) INSERT INTO {out}.v VALUES (i, 'private')"),
     ])
     .await;
+    // A statement that names only tables outside the job is identified by the table, and its values are withheld (P13).
+    let indirect = |table: &str| format!("{out}.{table} is a view or has a trigger");
     let hidden = [
-        (format!("INSERT INTO {out}.traced VALUES (1)"), "traced VALUES (1)"),
-        (format!("INSERT INTO {out}.v VALUES (2, 'view')"), "v VALUES (2, 'view')"),
-        (format!("SELECT {out}.f(3)"), "f`(3)"),
-        (format!("CALL {out}.p(4)"), "'procedure'"),
-        (format!("UPDATE {base}.t SET v = 'x' WHERE id = 1"), "SET v = 'x'"),
+        (format!("INSERT INTO {out}.traced VALUES (1, 'private')"), indirect("traced")),
+        (format!("INSERT INTO {out}.v VALUES (2, 'private')"), indirect("v")),
+        (format!("SELECT {out}.f(3)"), "f`(3)".into()),
+        (format!("CALL {out}.p(4)"), indirect("v")),
+        (format!("UPDATE {base}.t SET v = 'x' WHERE id = 1"), "SET v = 'x'".into()),
     ];
     for (at, (statement, text)) in hidden.into_iter().enumerate() {
         let from = executed().await;
         run(&["SET SESSION binlog_format = 'STATEMENT'".into(), statement]).await;
         let mut reader = open(from, table.clone(), 40 + u32::try_from(at).unwrap()).await;
         let error = refusal(&mut reader).await;
-        assert!(error.message().reveal().contains(text), "{error}");
+        let shown = format!("{}; {}", error.message().reveal(), error.fault().fix.reveal());
+        assert!(shown.contains(&text) && !shown.contains("private"), "{shown}");
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
     let from = executed().await;
