@@ -5,9 +5,9 @@
 //! idempotent and commutative, so repeated, lost and reordered exchanges do no harm.
 //!
 //! In a comparison, A sends `Root`, and B replies `Done` if the tables are equal, or else `Hashes`. A then sends `Want`,
-//! `Records`…, `Done`, and B replies `Records`…, `Done`. In a push, A sends `Records`…, `Done`, and B replies `Done`. Only one
-//! side sends at a time, so flow control cannot deadlock. Long lists of hashes and names are split, so the message size does not
-//! limit the table size.
+//! `Records`…, `Done`, and B replies `Records`…, `Done`. In a push, A sends `Records`…, `Done`, and B replies `Done`. Apart from
+//! keepalives of a few bytes, only one side sends at a time, so flow control cannot deadlock. Long lists of hashes and names are
+//! split, so the message size does not limit the table size.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -114,8 +114,11 @@ pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJob
     send_list(&mut stream, want, part, last).await?;
     let sent = send_named(&mut stream, table, &give).await?;
     send(&mut stream, &TableSync::Done).await?;
-    let mut synced = receive_records(&mut stream, table, None).await?;
-    synced.sent = sent;
+    let mut synced = SyncStats {
+        sent,
+        ..SyncStats::default()
+    };
+    merge_until_done(&mut stream, table, &mut synced).await?;
     stream.finish().await?;
     Ok(synced)
 }
@@ -123,12 +126,17 @@ pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJob
 /// Serves a `TableSync` stream that another peer opened for a comparison or a push.
 pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
     let IncomingStream { peer, mut stream, .. } = incoming;
-    let synced = match receive(&mut stream).await? {
-        TableSync::Root { hash } if hash == table.root_hash() => SyncStats::default(),
-        TableSync::Root { .. } => serve_difference(&mut stream, table).await?,
-        first @ (TableSync::Records { .. } | TableSync::Done) => receive_records(&mut stream, table, Some(first)).await?,
+    let mut synced = SyncStats::default();
+    match receive(&mut stream).await? {
+        TableSync::Root { hash } if hash == table.root_hash() => {}
+        TableSync::Root { .. } => synced = serve_difference(&mut stream, table).await?,
+        TableSync::Records { records } => {
+            merge_batch(table, records, &mut synced).await?;
+            merge_until_done(&mut stream, table, &mut synced).await?;
+        }
+        TableSync::Done => {}
         other => return Err(unexpected(&other, "Root or Records")),
-    };
+    }
     report(&peer, &synced);
     send(&mut stream, &TableSync::Done).await?;
     stream.finish().await?;
@@ -142,7 +150,13 @@ async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Re
     let last = |records| TableSync::Hashes { records };
     send_list(stream, records, part, last).await?;
     let names = receive_wanted(stream).await?;
-    let mut synced = receive_records(stream, table, None).await?;
+    let mut synced = SyncStats::default();
+    while let Some(records) = receive_batch(stream).await? {
+        merge_batch(table, records, &mut synced).await?;
+        // The stream buffers many batches, so the other peer may already be waiting for the reply. An empty batch restarts its
+        // timeout, which then covers the merge of one batch instead of all.
+        send(stream, &TableSync::Records { records: Vec::new() }).await?;
+    }
     // The records sent back may already include the changes that were just received. That is harmless, because merging gives the
     // same result on both sides.
     synced.sent = send_named(stream, table, &names).await?;
@@ -241,30 +255,32 @@ async fn send_records(stream: &mut Stream, records: &[Vec<u8>]) -> Result<usize,
     Ok(sent)
 }
 
-/// Receives and merges records until `Done`. `first` is the first message, if the caller has already read it.
-async fn receive_records(
-    stream: &mut Stream,
-    table: &dyn SharedJobTable,
-    first: Option<TableSync>,
-) -> Result<SyncStats, GossipError> {
-    let mut synced = SyncStats::default();
-    let mut next = first;
-    loop {
-        let message = match next.take() {
-            Some(message) => message,
-            None => receive(stream).await?,
-        };
-        let records = match message {
-            TableSync::Done => return Ok(synced),
-            TableSync::Records { records } => records,
-            other => return Err(unexpected(&other, "Records or Done")),
-        };
-        synced.received += records.len();
-        check_length(synced.received)?;
-        let (short, long): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.len() <= RECORD_BYTES_MAX);
-        synced.refused.extend(long.iter().map(|record| too_long(record.len())));
-        synced.refused.extend(table.merge(short).await);
+async fn merge_until_done(stream: &mut Stream, table: &dyn SharedJobTable, synced: &mut SyncStats) -> Result<(), GossipError> {
+    while let Some(records) = receive_batch(stream).await? {
+        merge_batch(table, records, synced).await?;
     }
+    Ok(())
+}
+
+/// Receives the next batch of records, skipping keepalives. Returns `None` after the last batch.
+async fn receive_batch(stream: &mut Stream) -> Result<Option<Vec<Vec<u8>>>, GossipError> {
+    loop {
+        match receive(stream).await? {
+            TableSync::Records { records } if records.is_empty() => {}
+            TableSync::Records { records } => return Ok(Some(records)),
+            TableSync::Done => return Ok(None),
+            other => return Err(unexpected(&other, "Records or Done")),
+        }
+    }
+}
+
+async fn merge_batch(table: &dyn SharedJobTable, records: Vec<Vec<u8>>, synced: &mut SyncStats) -> Result<(), GossipError> {
+    synced.received += records.len();
+    check_length(synced.received)?;
+    let (short, long): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.len() <= RECORD_BYTES_MAX);
+    synced.refused.extend(long.iter().map(|record| too_long(record.len())));
+    synced.refused.extend(table.merge(short).await);
+    Ok(())
 }
 
 fn too_long(bytes: usize) -> BadRecord {

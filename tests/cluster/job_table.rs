@@ -26,6 +26,8 @@ struct MemoryTable {
     /// Each record with its hash. The real table caches them too: an exchange gives up on a peer that computes for ten seconds.
     records: Mutex<BTreeMap<JobName, (JobRecord, String)>>,
     refused: Mutex<Vec<BadRecord>>,
+    /// How long it takes to make one message of records durable.
+    merge_time: Duration,
 }
 
 impl MemoryTable {
@@ -67,6 +69,7 @@ impl SharedJobTable for MemoryTable {
 
     fn merge(&self, all: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<BadRecord>> {
         Box::pin(async move {
+            tokio::time::sleep(self.merge_time).await;
             let mut refused = Vec::new();
             for bytes in all {
                 match serde_json::from_slice(&bytes) {
@@ -231,6 +234,30 @@ async fn invalid_record_does_not_block_the_others() {
     );
     from.kill().await;
     to.kill().await;
+}
+
+/// The caller sends four messages at once. Each is merged within the timeout of 10 s, but together they take longer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits longer than the timeout of a table exchange"]
+async fn comparison_waits_for_a_peer_that_is_still_merging() {
+    const NAMES: usize = 2_000;
+    let dir = tempfile::tempdir().unwrap();
+    let network = Network::new();
+    let full = Arc::new(MemoryTable::default());
+    for n in 0..NAMES {
+        full.join(record(&format!("job-{n}")));
+    }
+    let slow = Arc::new(MemoryTable {
+        merge_time: Duration::from_secs(3),
+        ..MemoryTable::default()
+    });
+    let caller = network.start("full", &dir.path().join("full"), &[], Some(full.clone())).await;
+    let callee = network.start("slow", &dir.path().join("slow"), &[], Some(slow.clone())).await;
+    let synced = compare(&caller.endpoint, callee.address().into(), full.as_ref()).await;
+    assert_eq!((synced.unwrap().sent, slow.len()), (NAMES, NAMES));
+    for node in [caller, callee] {
+        node.kill().await;
+    }
 }
 
 /// Purged names stay in the table for ever, so a cluster in which scripts make and purge jobs has many more names than jobs.
