@@ -354,7 +354,7 @@ async fn only_fatal_source_errors_stop_the_job() {
 async fn replaced_owner_stops_without_an_error() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = streaming(&fixture, &mut harness).await;
-    let (newer_stop, (status, _watching)) = (CancellationToken::new(), watch::channel(SinkStatus::default()));
+    let (status, _watching) = watch::channel(SinkStatus::default());
     let newer = SinkArgs {
         request: AcquireRequest {
             owner: NodeId("newer".into()),
@@ -365,19 +365,22 @@ async fn replaced_owner_stops_without_an_error() {
         ..harness.args.clone()
     };
     let sink = target_of(&newer.spec);
-    let newer = tokio::spawn(sink_task::run::<Target>(newer, sink, newer_stop.clone()));
+    // The harness follows the newer owner, because the older one may notice the takeover and end before the newer one subscribes.
+    harness.stop = CancellationToken::new();
+    let newer = tokio::spawn(sink_task::run::<Target>(newer, sink, harness.stop.clone()));
+    let older = std::mem::replace(&mut harness.flow, newer);
     let mut second = harness.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
     let _ = source.stream.send_frame(batch(&[txn(11, vec![added(11)])])).await;
-    let error = harness.ended(SOON).await.expect_err("superseded");
+    let ended = tokio::time::timeout(SOON, older).await.expect("ends in time");
+    let error = ended.expect("no panic").expect_err("superseded");
     assert_eq!(error.disposition(), Disposition::Superseded, "{error}");
     second.send(&[txn(11, vec![added(12)])]).await;
     support::wait::until_async("the newer owner's row", SOON, || async {
         (fixture.rows().await == rows(&[1, 2, 3, 12])).then_some(())
     })
     .await;
-    newer_stop.cancel();
-    newer.await.expect("no panic").expect("a clean stop");
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
