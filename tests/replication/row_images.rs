@@ -160,4 +160,22 @@ fn target_triggers_are_saved_and_dropped_on_request() {
         cluster.schema.meta, cluster.job.name
     );
     assert_eq!(cluster.text(&servers().target, &kept), "early 1,late 1");
+
+    // The owner is fenced out after it has found a trigger, and before it drops that trigger (P4).
+    let meta = &cluster.schema.meta;
+    let lock = cluster.locked(&format!("LOCK TABLES {meta}.dropped_trigger WRITE"));
+    cluster.on_target(&[&trigger("promoted")]);
+    let waiter = support::wait::until("the owner has found the trigger", std::time::Duration::from_secs(90), || {
+        cluster.target_lock_waiters(&format!("`{meta}`.`dropped_trigger`")).pop()
+    });
+    cluster.on_target(&[&format!(
+        "UPDATE {meta}.fence SET epoch = epoch + 1, owner_id = '', owner_name = 'stop --fence on another peer'"
+    )]);
+    // Like `stop --fence`, kill only what is registered.
+    if cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.session WHERE connection_id = {waiter}")) > 0 {
+        cluster.on_target(&[&format!("KILL {waiter}")]);
+    }
+    drop(lock);
+    cluster.await_status("the owner has ended", |status| status["state"] != "streaming");
+    assert!(cluster.text(&servers().target, left).contains("promoted"));
 }

@@ -120,9 +120,8 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         };
         if prepared.is_new {
             let owner = committer.owner();
-            let meta = owner.meta().clone();
-            let job = owner.job().clone();
-            shared_store::forget(&mut *owner.control().await?, &meta, &job, Some(by.table.target_name())).await?;
+            let mut control = owner.control().await?;
+            shared_store::forget(&mut control, owner.meta(), owner.job(), owner.epoch(), by.table.target_name()).await?;
         }
         let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
         copy.push(CopyRow {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use itertools::Itertools;
 
-use crate::core::ids::JobId;
+use crate::core::ids::{Epoch, JobId};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -50,13 +50,27 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Res
     Ok(rows.into_iter().map(entry).collect())
 }
 
-/// Deletes a job's record of one target table, or of all if `target` is `None`.
-pub(crate) async fn forget(session: &mut Session, meta: &Meta, job: &JobId, target: Option<&TableName>) -> Result<(), Error> {
-    let only = target.map_or_else(String::new, |target| {
-        let [schema, table] = [&target.schema, &target.table].map(|name| quote::text(name));
-        format!(" AND schema_name = {schema} AND table_name = {table}")
-    });
-    let sql = format!("DELETE FROM {}{only}", meta.job_rows(TABLE, job));
+/// Deletes a job's record of one target table. Does nothing if the fence has moved on from `epoch`.
+pub(crate) async fn forget(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    target: &TableName,
+) -> Result<(), Error> {
+    let [schema, table] = [&target.schema, &target.table].map(|name| quote::text(name));
+    let sql = format!(
+        "DELETE FROM {} AND schema_name = {schema} AND table_name = {table} \
+         AND EXISTS (SELECT 1 FROM {} AND epoch = {epoch} LOCK IN SHARE MODE)",
+        meta.job_rows(TABLE, job),
+        meta.job_rows("fence", job)
+    );
+    default_if_missing(session.execute(sql).await).map(drop)
+}
+
+/// Deletes all records of a job.
+pub(crate) async fn purge(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+    let sql = format!("DELETE FROM {}", meta.job_rows(TABLE, job));
     default_if_missing(session.execute(sql).await).map(drop)
 }
 

@@ -202,7 +202,7 @@ impl Ownership {
             refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
         }
         session.execute(self.meta.purge_statement(job)).await?;
-        shared_store::forget(session, &self.meta, job, None).await?;
+        shared_store::purge(session, &self.meta, job).await?;
         session.execute("COMMIT").await.map(drop)
     }
 

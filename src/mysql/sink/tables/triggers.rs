@@ -83,16 +83,18 @@ pub(crate) async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: 
     let table = owner.meta().table(DROPPED);
     let sql = format!("CREATE TABLE IF NOT EXISTS {table} {DROPPED_DEFINITION}");
     owner.control().await?.execute(sql).await?;
+    // A control session is not fenced, and the triggers of a target that has been promoted must stay (P4).
+    let mut session = owner.connect_for_ddl().await?;
     for trigger in &triggers {
-        drop_trigger(owner, trigger).await?;
+        drop_trigger(&mut session, owner, trigger).await?;
     }
-    Ok(())
+    owner.close_session(session).await
 }
 
 /// Saves the trigger's definition, then drops the trigger.
-async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error> {
+async fn drop_trigger(session: &mut Session, owner: &Owner, trigger: &Trigger) -> Result<(), Error> {
     let sql = format!("SHOW CREATE TRIGGER {}", trigger.quoted());
-    let row = match owner.control().await?.first::<mysql_async::Row>(sql).await {
+    let row = match session.first::<mysql_async::Row>(sql).await {
         Err(error) if error.server_code() == Some(NO_SUCH_TRIGGER) => return Ok(()),
         other => other?,
     };
@@ -117,9 +119,10 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
         quote::text(&sql_mode),
         quote::text(&definition)
     );
-    owner.control().await?.execute(sql).await?;
-    let sql = format!("DROP TRIGGER IF EXISTS {}", trigger.quoted());
-    owner.control().await?.execute(sql).await?;
+    session.execute(sql).await?;
+    session
+        .execute(format!("DROP TRIGGER IF EXISTS {}", trigger.quoted()))
+        .await?;
     warn!(job = %owner.job(), object = %trigger.quoted(), "dropped a trigger on the target");
     Ok(())
 }
