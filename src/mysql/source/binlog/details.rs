@@ -43,11 +43,10 @@ impl DetailReader {
         let body = event.data();
         match event.header().event_type_raw() {
             kind::QUERY => self.author.thread = body.first_chunk().copied().map_or(0, u32::from_le_bytes),
-            found @ (kind::ROWS_QUERY | kind::ANNOTATE_ROWS) if self.reads_queries => {
+            kind::ROWS_QUERY if self.reads_queries => {
                 // Skip MySQL's one-byte length field, which is wrong for texts longer than 255 bytes. The text extends to the end
                 // of the event.
-                let from = usize::from(found == kind::ROWS_QUERY);
-                let text = body.get(from..body.len().min(from + QUERY_BYTES_MAX));
+                let text = body.get(1..body.len().min(1 + QUERY_BYTES_MAX));
                 self.query = text.map(|text| String::from_utf8_lossy(text).into());
             }
             _ => {}

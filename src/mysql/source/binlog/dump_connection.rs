@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mysql_common::constants::CapabilityFlags;
 use mysql_common::packets::binlog_request::BinlogRequest;
-use mysql_common::packets::{BinlogDumpFlags, ComRegisterSlave, GnoInterval, Sid, Tag};
+use mysql_common::packets::{ComRegisterSlave, GnoInterval, Sid, Tag};
 use tokio::time::timeout;
 
 use crate::core::ids::{ClusterId, JobId};
@@ -123,11 +123,7 @@ impl DumpConnection {
                     state.collect::<Vec<_>>().join(",")
                 ))
                 .await?;
-                // MariaDB gives this flag bit a different meaning: it requests the original statement of each row event
-                // (`Annotate_rows`).
-                request
-                    .with_pos(FIRST_EVENT)
-                    .with_flags(BinlogDumpFlags::BINLOG_THROUGH_POSITION)
+                request.with_pos(FIRST_EVENT)
             }
         };
         self.packets.command(&serialized(&ComRegisterSlave::new(server_id))).await?;

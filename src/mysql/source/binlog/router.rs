@@ -268,7 +268,7 @@ impl Router {
         match event.header().event_type_raw() {
             kind::TABLE_MAP => self.map_table(event).map_or(Audience::Everyone, Audience::Table),
             _ if is_rows(event) => table_id(event.data()).map_or(Audience::Everyone, Audience::Table),
-            kind::ROWS_QUERY | kind::ANNOTATE_ROWS => Audience::StatementText,
+            kind::ROWS_QUERY => Audience::StatementText,
             kind::XID => Audience::Joined,
             kind::QUERY => match Query::read(event.data()).map(|query| Verb::of(query.text)) {
                 Ok(Verb::Begin) => Audience::Context,
