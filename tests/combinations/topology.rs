@@ -74,6 +74,7 @@ pub struct Job {
 impl Job {
     pub const FIRST: Self = Self::new("a-to-b", Site::A, Site::B);
     pub const REVERSE: Self = Self::new("b-to-a", Site::B, Site::A);
+    pub const NEIGHBOR: Self = Self::new("neighbor", Site::A, Site::B);
 
     const fn new(name: &'static str, source: Site, target: Site) -> Self {
         Self { name, source, target }
@@ -190,14 +191,17 @@ impl Topology {
         };
         let start = if job.target == Site::A { "now" } else { "snapshot" };
         let mut text = format!(
-            "name = \"{}\"\n[source]\n{}start = \"{start}\"\nsnapshot = {{ chunk_rows = {} }}\n[sink]\n{}meta_schema = \"{}\"\n{}",
+            "name = \"{}\"\n[source]\n{}start = \"{start}\"\nsnapshot = {{ chunk_rows = {} }}\n[sink]\n{}meta_schema = \"{}\"\n",
             job.name,
             endpoint(job.source, accounts::SOURCE),
             10 + self.revision,
             endpoint(job.target, accounts::TARGET),
             self.meta_schema(),
-            self.sink_settings(job),
         );
+        if job.name == Job::NEIGHBOR.name {
+            return text + "[[tables]]\nschema = \"neighbor\"\n";
+        }
+        text += &self.sink_settings(job);
         for table in self.tables() {
             if let Some(modulus) = self.filter_modulus() {
                 text += &self.rule(job);

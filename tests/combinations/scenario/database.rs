@@ -82,7 +82,8 @@ impl<'a> Databases<'a> {
     pub fn clean_up(&mut self) {
         for (site, session) in &mut self.sessions {
             session.run("SET sql_log_bin = 0, foreign_key_checks = 0");
-            for schema in [self.topology.schema(*site), self.topology.meta_schema(), "backup".into()] {
+            let (schema, meta_schema) = (self.topology.schema(*site), self.topology.meta_schema());
+            for schema in [&schema, &meta_schema, "backup", "neighbor"] {
                 session.run(&format!("DROP DATABASE IF EXISTS {schema}"));
             }
             site::reset_binary_logs(session);

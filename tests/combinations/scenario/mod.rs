@@ -3,6 +3,7 @@
 mod accidents;
 mod commands;
 mod database;
+mod neighbor;
 mod schema_changes;
 mod writes;
 
@@ -52,6 +53,7 @@ impl<'a> Scenario<'a> {
 
     fn start(&mut self) -> Outcome {
         self.db.create_tables();
+        neighbor::start(self)?;
         for (index, job) in self.db.topology.jobs().into_iter().enumerate() {
             self.operator.run(&["submit", &self.job_file(job)])?;
             if index == 0 {
@@ -100,6 +102,7 @@ impl<'a> Scenario<'a> {
 
     /// Waits until every job has applied everything. The repair of one job can stop another.
     fn settle(&mut self) -> Outcome {
+        neighbor::await_new_row(self)?;
         let jobs = self.db.topology.jobs();
         loop {
             let stops = self.operator.stops.len();
