@@ -346,7 +346,7 @@ fn p1_statement_format_change_fails_the_job_with_its_gtid() {
         "INSERT INTO {}.t VALUES (1, 'as a row')",
         "SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (2, 'as a statement')",
     ]);
-    assert_contains(&failure(&cluster), &[&uuid, "as a statement"]);
+    assert_contains(&failure(&cluster), &[&uuid, ".t VALUES (?, ?)"]);
     assert_eq!(
         cluster.target_number("SELECT SUM(id) FROM {}.t"),
         1,

@@ -224,7 +224,7 @@ fn failure_is_shown_as_one_sentence_one_detail_and_one_fix() {
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
     cluster.await_state("failed");
     let screen = screen(&cluster);
-    for part in ["as a statement", "peer skip"] {
+    for part in ["VALUES (?, ?)", "peer skip"] {
         assert_eq!(screen.matches(part).count(), 1, "{part}: {screen}");
     }
     assert!(

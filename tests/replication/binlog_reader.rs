@@ -575,16 +575,16 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
-async fn change_in_statement_format_is_refused_with_its_text() {
+async fn change_in_statement_format_is_refused_with_its_digest() {
     let schema = TestSchema::new("statement").await;
     let table = small_table(&schema).await;
     let from = executed().await;
     let insert = format!("INSERT INTO {}.t VALUES (1, 'statement')", schema.base);
-    run(&["SET SESSION binlog_format = 'STATEMENT'".into(), insert.clone()]).await;
+    run(&["SET SESSION binlog_format = 'STATEMENT'".into(), insert]).await;
     let mut reader = open(from, table, 4).await;
     let error = refusal(&mut reader).await;
     assert_eq!(error.disposition(), Disposition::Fatal);
-    assert!(error.message().reveal().contains(&insert), "{error}");
+    assert!(error.message().reveal().contains(".t VALUES (?, ?)"), "{error}");
     let again = next(&mut reader).await.unwrap_err();
     assert_eq!(again.disposition(), Disposition::Retry, "{again}");
 }
@@ -608,14 +608,21 @@ async fn statement_format_writes_are_refused_unless_provably_unrelated() {
         format!("CREATE PROCEDURE {out}.p(i INT) INSERT INTO {out}.v VALUES (i, 'private')"),
     ])
     .await;
-    // A statement that names only tables outside the job is identified by the table, and its values are withheld (P13).
+    // The values of a statement are withheld, because they may be for a table that the job must not read (P13).
     let indirect = |table: &str| format!("{out}.{table} is a view or has a trigger");
     let hidden = [
         (format!("INSERT INTO {out}.traced VALUES (1, 'private')"), indirect("traced")),
         (format!("INSERT INTO {out}.v VALUES (2, 'private')"), indirect("v")),
-        (format!("SELECT {out}.f(3)"), "f`(3)".into()),
+        (format!("SELECT {out}.f(3)"), "f`(?)".into()),
+        (
+            format!("INSERT INTO {out}.plain VALUES ({out}.f(LENGTH('private')))"),
+            "f(LENGTH(?))".into(),
+        ),
         (format!("CALL {out}.p(4)"), indirect("v")),
-        (format!("UPDATE {base}.t SET v = 'x' WHERE id = 1"), "SET v = 'x'".into()),
+        (
+            format!("UPDATE {base}.t SET v = 'private' WHERE id = 1"),
+            "SET v = ? WHERE id = ?".into(),
+        ),
     ];
     for (at, (statement, text)) in hidden.into_iter().enumerate() {
         let from = executed().await;

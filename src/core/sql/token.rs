@@ -8,6 +8,7 @@ use std::ops::Range;
 const ANSI_QUOTES: u64 = 1 << 2;
 /// `sql_mode` bit: `\` in a string is a character like any other.
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+const DIGESTED_BYTES_MAX: usize = 4096;
 /// Placeholder for a non-ASCII character that cannot be decoded here.
 pub const FOREIGN: char = '\u{fffd}';
 
@@ -215,6 +216,30 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
     found
 }
 
+/// Returns the beginning of a statement without comments, and with `?` for each value, like `DIGEST_TEXT` in the Performance Schema.
+/// A statement that cannot be decoded is cut at its first non-ASCII byte, after which its quotes cannot be paired reliably.
+pub(crate) fn digest_text(statement: &[u8], mode: ParseMode) -> String {
+    let beginning = &statement[..statement.len().min(DIGESTED_BYTES_MAX)];
+    let ascii_prefix = || beginning.iter().copied().take_while(u8::is_ascii).map(char::from).collect();
+    let text = characters(beginning, mode.client_collation).unwrap_or_else(ascii_prefix);
+    let mut digest = String::new();
+    let mut previous_end = 0;
+    for (token, span) in spanned(&text, mode.escapes()) {
+        let is_syntax = match token {
+            SqlToken::Word(word) => !word.starts_with(|c: char| c.is_ascii_digit()),
+            SqlToken::Quoted(_) | SqlToken::Other(_) => true,
+            SqlToken::DoubleQuoted(_) => mode.has_ansi_quotes(),
+            SqlToken::Text => false,
+        };
+        if span.start > previous_end && !digest.is_empty() {
+            digest.push(' ');
+        }
+        previous_end = span.end;
+        digest.push_str(if is_syntax { &text[span] } else { "?" });
+    }
+    digest
+}
+
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '$' || c > '\u{7f}'
 }
@@ -267,6 +292,33 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn digest_has_no_values() {
+        const UTF8: u16 = 255;
+        const GBK: u16 = 28;
+        let cases: [(&[u8], u64, u16, &str); 7] = [
+            (
+                b"/* a */ UPDATE `t` SET v = 'a\\'b',\n n = -1.5e3 # c",
+                0,
+                UTF8,
+                "UPDATE `t` SET v = ?, n = -?.?",
+            ),
+            (b"SELECT f(0xab, x'cd', \"e\")", 0, UTF8, "SELECT f(?, x?, ?)"),
+            (b"SELECT \"f\"('a')", ANSI_QUOTES, UTF8, "SELECT \"f\"(?)"),
+            (b"SELECT f('a\\', 'b')", NO_BACKSLASH_ESCAPES, UTF8, "SELECT f(?, ?)"),
+            (b"SELECT f('\xbf\\', 'b')", 0, GBK, "SELECT f(?, ?)"),
+            (b"SELECT f(_binary'\xbf\\', 'b')", 0, UTF8, "SELECT f(_binary?"),
+            (b"SELECT f('unterminated", 0, UTF8, "SELECT f(?"),
+        ];
+        for (statement, sql_mode, client_collation, expected) in cases {
+            let mode = ParseMode {
+                sql_mode,
+                client_collation,
+            };
+            assert_eq!(digest_text(statement, mode), expected);
+        }
+    }
 
     #[test]
     fn multibyte_trail_byte_is_not_quote() {

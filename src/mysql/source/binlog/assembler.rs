@@ -524,7 +524,7 @@ impl Assembler {
             }
             Effect::Refused(TableImpact::Definition) if open.is_skipped => Err(Error::NotSkippable {
                 gtid: open.gtid.to_string(),
-                statement: statement.excerpt().0,
+                statement: statement.digest(),
                 reason: "it changes the definition of a replicated table in a way that peer cannot interpret".into(),
             }),
             Effect::Refused(_) if open.is_skipped => self.commit(end),
@@ -710,8 +710,8 @@ impl Assembler {
             TableImpact::Definition => ("a definition change of a replicated table", unreadable),
             TableImpact::Unclear | TableImpact::No => ("a statement that is not understood", unreadable),
         };
-        let (text, schema) = statement.excerpt();
-        let found = redactable!("{what}, `{}` in schema `{schema}`", text);
+        let schema = statement.default_schema();
+        let found = redactable!("{what}, `{}` in schema `{schema}`", statement.digest());
         self.refused(found, REPLICABLE, Fix::with_remedy(fix, Remedy::Resync))
     }
 }
@@ -842,7 +842,7 @@ mod tests {
         let mut decoder = decoder();
         last_of(&mut decoder, &[gtid(1), query("", "BEGIN"), load("x")]);
         let error = decoder.push(&load("s")).unwrap_err();
-        assert!(error.message().reveal().contains("LOAD DATA INFILE 'f'"), "{error}");
+        assert!(error.message().reveal().contains("LOAD DATA INFILE ? INTO"), "{error}");
     }
 
     #[test]
@@ -859,12 +859,13 @@ mod tests {
     fn unsupported_statement_error_has_gtid_and_text() {
         for (statement, word) in [
             ("ALTER TABLE s.t DISCARD TABLESPACE", "definition"),
-            ("UPDATE s.t SET c0 = 1", "statement format"),
+            ("UPDATE s.t SET c0 = c1", "statement format"),
             ("XA COMMIT X'01',X'',1", "prepared before the job started"),
             ("XA FORGET X'01',X'',1", "XA"),
             ("FROBNICATE", "not understood"),
+            ("SET STATEMENT a = b FOR UPDATE x.pay, s.t SET iban = ?", "definition"),
         ] {
-            let error = refusal(&[gtid(7), query("", statement)]);
+            let error = refusal(&[gtid(7), query("", &statement.replace('?', "'private'"))]);
             let text = error.message().reveal().to_owned();
             assert!(
                 text.contains(word) && text.contains(":7") && text.contains(statement),

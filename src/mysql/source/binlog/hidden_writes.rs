@@ -75,7 +75,7 @@ pub(crate) fn classify(statement: &Statement<'_>, scope: &Scope) -> Result<Optio
     // Text that cannot be decoded is accepted only from pt-table-checksum, whose chunk boundaries are raw bytes if the key is
     // binary.
     let text = exact.clone().unwrap_or_else(|| String::from_utf8_lossy(&text).into_owned());
-    let found = analyse(&tokens(&text, reading.escapes()), statement.excerpt().1);
+    let found = analyse(&tokens(&text, reading.escapes()), statement.default_schema());
     let found = found
         .filter(|found| exact.is_some() || found.is_checksum)
         .ok_or(WriteRisk::Text)?;

@@ -10,7 +10,7 @@ use crate::core::ddl::scope::TableImpact;
 use crate::core::redactable::Redactable;
 use crate::core::schema::change::ChangeIntent;
 use crate::core::sql::client_charset::needs_conversion;
-use crate::core::sql::token::ParseMode;
+use crate::core::sql::token::{ParseMode, digest_text};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
@@ -71,9 +71,14 @@ impl<'a> Statement<'a> {
         self.end
     }
 
-    /// The statement as an error shows it: at most 200 characters, and its default schema.
-    pub(crate) fn excerpt(&self) -> (Redactable, &str) {
-        (excerpt(&self.text), &self.session.default_schema)
+    pub(crate) fn default_schema(&self) -> &str {
+        &self.session.default_schema
+    }
+
+    /// The statement as an error shows it: at most 200 characters, and without values, which may belong to tables or columns that
+    /// must not leave the site (P13).
+    pub(crate) fn digest(&self) -> Redactable {
+        excerpt(digest_text(&self.text, self.parse_mode()).as_bytes())
     }
 
     /// Whether the statement's meaning depends on characters that only the source can convert.
