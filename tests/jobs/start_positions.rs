@@ -242,10 +242,11 @@ fn assert_start_before_schema_change_is_refused(name: &str) {
         cluster.on_source(&[&insert, &alter]);
         cluster.on_target(&[&insert, &alter]);
         let refusal = cluster.refusal(&["check", &starting_at(&start)]);
-        assert!(refusal.contains(change), "{refusal}");
+        let digest = change.replace("20", "?");
+        assert!(refusal.contains(&digest), "{refusal}");
         submit_unchecked(&cluster, "early", &source, &start);
         let error = &cluster.await_job_state("early", "failed")["errors"][0];
-        assert!(error["text"].as_str().unwrap().contains(change), "{error}");
+        assert!(error["text"].as_str().unwrap().contains(&digest), "{error}");
         // Continue from the position that the error suggests.
         let fix = error["fix"].as_str().unwrap();
         start = fix[fix.find('{').unwrap()..=fix.find('}').unwrap()].to_owned();

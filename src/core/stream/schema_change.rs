@@ -60,7 +60,7 @@ pub struct Ddl {
 }
 
 /// Returns the start of a statement, on one line.
-pub(crate) fn excerpt(statement: &[u8]) -> Redactable {
+fn excerpt(statement: &[u8]) -> Redactable {
     let text = String::from_utf8_lossy(&statement[..statement.len().min(800)]);
     let text: String = text.chars().take(200).collect();
     Redactable::sensitive(one_line(&text))

@@ -437,7 +437,7 @@ impl Assembler {
     fn query(&mut self, query: Result<Query<'_>, CorruptEvent>, seconds: u32, end: u64) -> Assembled {
         let query = &query.map_err(|error| self.corrupt(error))?;
         let Some(open) = &mut self.open else {
-            return Err(self.broken(redactable!("a statement outside of a transaction: `{}`", query.excerpt())));
+            return Err(self.broken(redactable!("a statement outside of a transaction: `{}`", query.digest())));
         };
         let has_changes = open.has_changes && !self.is_observing;
         match Verb::of(query.text) {
@@ -452,7 +452,7 @@ impl Assembler {
             Verb::Rollback | Verb::RollbackTo => Err(self.refused(
                 redactable!(
                     "`{}` in a transaction that had already changed replicated tables",
-                    query.excerpt()
+                    query.digest()
                 ),
                 "a transaction that changes only transactional tables",
                 Fix::with_remedy("convert the tables that this transaction wrote to InnoDB", Remedy::Resync),
@@ -561,7 +561,7 @@ impl Assembler {
                 None => self.commit(end),
             },
             None => Err(self.refused(
-                redactable!("`{}`", query.excerpt()),
+                redactable!("`{}`", query.digest()),
                 "XA START, END, COMMIT or ROLLBACK as the server writes them",
                 "report this error, and include the source's version",
             )),
@@ -861,7 +861,7 @@ mod tests {
             ("ALTER TABLE s.t DISCARD TABLESPACE", "definition"),
             ("UPDATE s.t SET c0 = c1", "statement format"),
             ("XA COMMIT X'01',X'',1", "prepared before the job started"),
-            ("XA FORGET X'01',X'',1", "XA"),
+            ("XA FORGET X?", "XA"),
             ("FROBNICATE", "not understood"),
             ("SET STATEMENT a = b FOR UPDATE x.pay, s.t SET iban = ?", "definition"),
         ] {

@@ -9,6 +9,8 @@ use mysql_common::binlog::consts::BinlogChecksumAlg;
 use mysql_common::binlog::events::Event;
 
 use crate::core::redactable::Redactable;
+use crate::core::sql::token::{ParseMode, digest_text};
+use crate::mysql::source::binlog::query_session;
 
 /// Maximum size of an event, compressed or not. It is the upper bound of `max_allowed_packet`.
 pub(crate) const EVENT_BYTES_MAX: usize = 1 << 30;
@@ -123,16 +125,16 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// The text for an error: at most 200 characters.
-    pub(crate) fn excerpt(&self) -> Redactable {
-        excerpt(self.text)
+    /// The text for an error; see [`digest`].
+    pub(crate) fn digest(&self) -> Redactable {
+        digest(self.text, query_session::read(self.status, &self.schema, 0).parse_mode())
     }
 }
 
-/// The first 200 characters of a statement, for errors.
-pub(crate) fn excerpt(statement: &[u8]) -> Redactable {
-    let text = String::from_utf8_lossy(&statement[..statement.len().min(800)]);
-    Redactable::sensitive(text.chars().take(200).collect::<String>())
+/// Returns a statement as an error shows it: at most 200 characters, and without values, which may belong to tables or columns
+/// that must not leave the site (P13).
+pub(crate) fn digest(statement: &[u8], mode: ParseMode) -> Redactable {
+    Redactable::sensitive(digest_text(statement, mode).chars().take(200).collect::<String>())
 }
 
 /// The statements that begin or end a transaction, in the form in which the server logs them.

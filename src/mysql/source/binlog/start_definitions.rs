@@ -12,10 +12,9 @@ use mysql_async::binlog::events::Event;
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
 use crate::core::ddl::statement::{self, DdlStatement};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
-use crate::core::redactable::redactable;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::position::{BinlogPosition, is_at_or_after};
-use crate::core::stream::schema_change::excerpt;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableName;
 use crate::core::wall_time::rfc3339;
@@ -91,7 +90,7 @@ struct TableHistory {
 
 impl TableHistory {
     /// Returns the event's statement if it may have changed a table that existed at the start position.
-    fn obstacle(&mut self, event: &Event) -> Result<Option<Vec<u8>>, CorruptEvent> {
+    fn obstacle(&mut self, event: &Event) -> Result<Option<Redactable>, CorruptEvent> {
         let body = match event.header().event_type_raw() {
             kind::QUERY => event.data(),
             kind::QUERY_COMPRESSED => &mariadb::inflated(kind::QUERY_COMPRESSED, event.data())?.1,
@@ -99,7 +98,7 @@ impl TableHistory {
         };
         let query = Query::read(body)?;
         let is_obstacle = Verb::of(query.text) == Verb::Other && self.is_changed_by(&query);
-        Ok(is_obstacle.then(|| query.text.to_vec()))
+        Ok(is_obstacle.then(|| query.digest()))
     }
 
     fn is_changed_by(&mut self, query: &Query<'_>) -> bool {
@@ -138,15 +137,12 @@ impl TableHistory {
     }
 }
 
-fn refusal(statement: &[u8], head: &TransactionHead, end: &BinlogPosition) -> Error {
+fn refusal(statement: &Redactable, head: &TransactionHead, end: &BinlogPosition) -> Error {
     let gtid = &head.gtid;
     let time = rfc3339(head.local_commit_us / 1000);
     Error::Unsuitable {
         object: "the job's start position".into(),
-        found: redactable!(
-            "a later schema change, `{}` (transaction {gtid} at {time})",
-            excerpt(statement)
-        ),
+        found: redactable!("a later schema change, `{}` (transaction {gtid} at {time})", statement),
         expected: "a position after the last schema change to the job's tables, because their earlier definitions are unknown"
             .into(),
         fix: format!(

@@ -10,13 +10,13 @@ use crate::core::ddl::scope::TableImpact;
 use crate::core::redactable::Redactable;
 use crate::core::schema::change::ChangeIntent;
 use crate::core::sql::client_charset::needs_conversion;
-use crate::core::sql::token::{ParseMode, digest_text};
+use crate::core::sql::token::ParseMode;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::mysql::flavor::UTF8MB4_GENERAL_CI;
-use crate::mysql::source::binlog::event::{Query, excerpt};
+use crate::mysql::source::binlog::event::{Query, digest};
 use crate::mysql::source::binlog::scope::{Scope, StatementEffect};
 
 /// A statement with the session it ran in.
@@ -75,10 +75,9 @@ impl<'a> Statement<'a> {
         &self.session.default_schema
     }
 
-    /// The statement as an error shows it: at most 200 characters, and without values, which may belong to tables or columns that
-    /// must not leave the site (P13).
+    /// The text for an error; see [`digest`].
     pub(crate) fn digest(&self) -> Redactable {
-        excerpt(digest_text(&self.text, self.parse_mode()).as_bytes())
+        digest(&self.text, self.parse_mode())
     }
 
     /// Whether the statement's meaning depends on characters that only the source can convert.
