@@ -10,8 +10,7 @@
 
 use std::collections::VecDeque;
 
-use mysql_async::binlog::events::BinlogEventHeader;
-use mysql_common::binlog::events::Event;
+use mysql_common::binlog::events::BinlogEventHeader;
 
 use crate::core::ddl::scope::TableImpact;
 use crate::core::ids::JobName;
@@ -27,7 +26,7 @@ use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::error_fix::{GENERATE_OR_OMIT, RESYNC};
 use crate::mysql::source::binlog::details::DetailReader;
-use crate::mysql::source::binlog::event::{self, CorruptEvent, FLAG_IGNORABLE, Query, Verb, kind};
+use crate::mysql::source::binlog::event::{self, CorruptEvent, Event, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::framer::{EmptyRange, LogEntry};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
 use crate::mysql::source::binlog::hidden_writes::{self, OtherTables, WriteRisk};
@@ -198,7 +197,7 @@ impl Assembler {
     /// Handles a transaction that reuses an earlier GTID. The job's position cannot distinguish the two, so the later transaction
     /// cannot be replicated. It is ignored if it does not affect the job's tables, and refused otherwise.
     fn ignore_reused(&self, gtid: &TransactionId, event: &Event) -> Assembled {
-        let is_relevant = match event.header().event_type_raw() {
+        let is_relevant = match event.kind() {
             kind::TABLE_MAP => table_map::is_in_scope(&self.scope, event.data()),
             kind::QUERY => !Query::read(event.data()).is_ok_and(|query| {
                 let statement = Statement::new(&query, self.scope.session_of(&query, 0), 0);
@@ -718,8 +717,6 @@ impl Assembler {
 
 #[cfg(test)]
 mod tests {
-    use mysql_common::binlog::consts::BinlogVersion;
-    use mysql_common::binlog::events::FormatDescriptionEvent;
 
     use super::*;
     use crate::core::disposition::Disposition;
@@ -745,7 +742,7 @@ mod tests {
         bytes.extend_from_slice(&log_pos.to_le_bytes());
         bytes.extend_from_slice(&flags.to_le_bytes());
         bytes.extend_from_slice(body);
-        Event::read(&FormatDescriptionEvent::new(BinlogVersion::Version4), &bytes[..]).unwrap()
+        Event::read(&bytes, false).unwrap()
     }
 
     fn gtid(number: u64) -> Event {

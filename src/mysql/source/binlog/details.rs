@@ -4,11 +4,9 @@
 
 use std::sync::Arc;
 
-use mysql_common::binlog::events::Event;
-
 use crate::core::stream::log_details::{LogAuthor, RowLocation};
 use crate::core::stream::reader_event::ReaderEvent;
-use crate::mysql::source::binlog::event::kind;
+use crate::mysql::source::binlog::event::{Event, kind};
 
 /// Maximum bytes kept of a statement's text. The text is repeated in the record of each row, and a bulk INSERT may have
 /// megabytes.
@@ -41,7 +39,7 @@ impl DetailReader {
 
     pub(crate) fn record(&mut self, event: &Event) {
         let body = event.data();
-        match event.header().event_type_raw() {
+        match event.kind() {
             kind::QUERY => self.author.thread = body.first_chunk().copied().map_or(0, u32::from_le_bytes),
             kind::ROWS_QUERY if self.reads_queries => {
                 // Skip MySQL's one-byte length field, which is wrong for texts longer than 255 bytes. The text extends to the end

@@ -5,11 +5,9 @@
 //! (`payload`).
 
 use bytes::{Buf, BytesMut};
-use mysql_common::binlog::EventStreamReader;
-use mysql_common::binlog::consts::{BinlogChecksumAlg, BinlogVersion};
-use mysql_common::binlog::events::{BinlogEventHeader, Event};
+use mysql_common::binlog::events::BinlogEventHeader;
 
-use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, kind};
+use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, Event, kind};
 use crate::mysql::source::binlog::payload::Payload;
 
 /// Maximum size of a packet that is not an event, such as an error message.
@@ -57,7 +55,6 @@ pub(crate) struct DumpFeed {
     packet_bytes: usize,
     /// Whether `content` ends exactly at the end of an event's last packet.
     is_whole: bool,
-    events: EventStreamReader,
     has_checksum: bool,
     payload: Option<Payload>,
 }
@@ -70,7 +67,6 @@ impl DumpFeed {
             packet_left: 0,
             packet_bytes: 0,
             is_whole: false,
-            events: EventStreamReader::new(BinlogVersion::Version4),
             has_checksum: false,
             payload: None,
         }
@@ -137,7 +133,7 @@ impl DumpFeed {
         let Some(payload) = &mut self.payload else {
             return Ok(None);
         };
-        let event = payload.step(&mut self.content, &mut self.events)?;
+        let event = payload.step(&mut self.content)?;
         let end = payload.end();
         if payload.is_finished() {
             if !self.is_whole || !self.content.is_empty() {
@@ -202,32 +198,15 @@ impl DumpFeed {
 
     fn packet(&mut self, packet: &[u8]) -> Result<FeedItem, FeedError> {
         match packet.first() {
-            Some(&EVENT) => self.event(&packet[1..]).map(FeedItem::Event),
+            Some(&EVENT) => {
+                let event = Event::read(&packet[1..], self.has_checksum)?;
+                self.has_checksum = event.has_checksum();
+                Ok(FeedItem::Event(event))
+            }
             Some(&ERROR) => Err(server_error(packet)),
             Some(&END) if packet.len() < 8 => Ok(FeedItem::End),
             _ => Err(CorruptEvent("a packet that is not part of a binlog dump").into()),
         }
-    }
-
-    fn event(&mut self, bytes: &[u8]) -> Result<Event, FeedError> {
-        const WRONG: CorruptEvent = CorruptEvent("an event that does not match its declared length");
-        let size = bytes.get(9..13).ok_or(WRONG)?;
-        let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
-        let checksum = if self.has_checksum { 4 } else { 0 };
-        if size != bytes.len() || size < BinlogEventHeader::LEN + checksum {
-            return Err(WRONG.into());
-        }
-        let event = self
-            .events
-            .read(bytes)
-            .map_err(|_| CorruptEvent("an event that cannot be read"))?;
-        let event = event.ok_or(WRONG)?;
-        if event.header().event_type_raw() == kind::FORMAT_DESCRIPTION {
-            let algorithm = event.footer().get_checksum_alg();
-            let algorithm = algorithm.map_err(|_| CorruptEvent("unknown checksum algorithm"))?;
-            self.has_checksum = algorithm == Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32);
-        }
-        Ok(event)
     }
 }
 
@@ -319,8 +298,8 @@ mod tests {
             feed.buffer().extend_from_slice(piece);
             while let Some(delivered) = feed.step()? {
                 found.push(match delivered {
-                    FeedItem::Event(event) => (event.header().event_type_raw(), 0),
-                    FeedItem::Inner(event, end) => (event.header().event_type_raw(), end),
+                    FeedItem::Event(event) => (event.kind(), 0),
+                    FeedItem::Inner(event, end) => (event.kind(), end),
                     FeedItem::End => (0, 0),
                 });
             }

@@ -229,8 +229,7 @@ impl DumpState {
             let item = connection.step(copy.as_mut())?;
             if let Some(bytes) = copy.as_mut().filter(|bytes| !bytes.is_empty()) {
                 // Heartbeats would fill the relay log of an idle source.
-                let is_heartbeat =
-                    matches!(&item, Some(FeedItem::Event(event)) if event.header().event_type_raw() == kind::HEARTBEAT);
+                let is_heartbeat = matches!(&item, Some(FeedItem::Event(event)) if event.kind() == kind::HEARTBEAT);
                 if !(is_at_start && is_heartbeat) {
                     self.router.push_bytes(bytes);
                 }

@@ -1,12 +1,15 @@
 //! Raw binlog events: header, checksum, body by type.
 //!
-//! Decodes the events that `reader` gets from the driver. The driver frames events and parses GTIDs. Statements are decoded here,
-//! table maps in `table_map`, and rows in `rows_event`. All lengths are checked.
+//! `dump_feed` frames the events, and `mysql_common` parses headers and GTIDs. Statements are decoded here, table maps in
+//! `table_map`, and rows in `rows_event`. All lengths are checked.
 
 use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
 
-use mysql_common::binlog::consts::BinlogChecksumAlg;
-use mysql_common::binlog::events::Event;
+use mysql_common::binlog::BinlogCtx;
+use mysql_common::binlog::consts::{BinlogChecksumAlg, BinlogVersion};
+use mysql_common::binlog::events::{BinlogEventFooter, BinlogEventHeader, FormatDescriptionEvent, GtidEvent};
+use mysql_common::io::ParseBuf;
 
 use crate::core::redactable::Redactable;
 use crate::core::sql::token::{ParseMode, digest_text};
@@ -61,24 +64,95 @@ pub(crate) mod kind {
 
 /// Header flag: a reader that does not know this event type may skip it.
 pub(crate) const FLAG_IGNORABLE: u16 = 0x80;
+/// Header flag of a format description: the file is still open. The checksum is computed as if it were closed.
+const FLAG_IN_USE: u8 = 0x01;
+/// Offset of the flags in the header.
+const FLAGS_AT: usize = 17;
+const CHECKSUM_BYTES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("damaged binlog event: {0}")]
 pub(crate) struct CorruptEvent(pub &'static str);
 
-pub(crate) fn verify_checksum(event: &Event) -> Result<(), CorruptEvent> {
-    let algorithm = event
-        .footer()
-        .get_checksum_alg()
-        .map_err(|_| CorruptEvent("unknown checksum algorithm"))?;
-    let (Some(found), Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32)) = (event.checksum(), algorithm) else {
-        return Ok(());
-    };
-    let expected = event.calc_checksum(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32);
-    if u32::from_le_bytes(found) == expected {
-        Ok(())
-    } else {
-        Err(CorruptEvent("checksum does not match"))
+/// An undecoded event. Clones share its bytes.
+///
+/// The event type of `mysql_common` needs several allocations, which are expensive when another thread frees them.
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    header: BinlogEventHeader,
+    /// The header, the body and the checksum.
+    bytes: Arc<[u8]>,
+    has_checksum: bool,
+}
+
+impl Event {
+    /// Copies exactly one event. `has_checksum` is the setting of its file; a format description declares its own.
+    ///
+    /// # Errors
+    /// The length differs from that in the header, or the checksum algorithm is unknown.
+    pub(crate) fn read(bytes: &[u8], mut has_checksum: bool) -> Result<Self, CorruptEvent> {
+        const WRONG: CorruptEvent = CorruptEvent("an event that does not match its declared length");
+        let header: BinlogEventHeader = ParseBuf(bytes).parse(()).map_err(|_| WRONG)?;
+        if header.event_type_raw() == kind::FORMAT_DESCRIPTION {
+            let footer = BinlogEventFooter::read(&bytes[BinlogEventHeader::LEN..]).map_err(|_| WRONG)?;
+            let algorithm = footer
+                .get_checksum_alg()
+                .map_err(|_| CorruptEvent("unknown checksum algorithm"))?;
+            has_checksum = algorithm == Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32);
+        }
+        let length_min = BinlogEventHeader::LEN + if has_checksum { CHECKSUM_BYTES } else { 0 };
+        if header.event_size() as usize != bytes.len() || bytes.len() < length_min {
+            return Err(WRONG);
+        }
+        Ok(Self {
+            header,
+            bytes: bytes.into(),
+            has_checksum,
+        })
+    }
+
+    pub(crate) fn header(&self) -> BinlogEventHeader {
+        self.header
+    }
+
+    /// Returns one of the numbers in [`kind`].
+    pub(crate) fn kind(&self) -> u8 {
+        self.header.event_type_raw()
+    }
+
+    pub(crate) fn has_checksum(&self) -> bool {
+        self.has_checksum
+    }
+
+    /// Returns the bytes between the header and the checksum.
+    pub(crate) fn data(&self) -> &[u8] {
+        &self.bytes[BinlogEventHeader::LEN..self.bytes.len() - if self.has_checksum { CHECKSUM_BYTES } else { 0 }]
+    }
+
+    pub(crate) fn verify_checksum(&self) -> Result<(), CorruptEvent> {
+        let Some((covered, found)) = self.bytes.split_last_chunk().filter(|_| self.has_checksum) else {
+            return Ok(());
+        };
+        let expected = if self.header.flags_raw() & u16::from(FLAG_IN_USE) == 0 {
+            crc32fast::hash(covered)
+        } else {
+            let mut closed = covered.to_vec();
+            closed[FLAGS_AT] &= !FLAG_IN_USE;
+            crc32fast::hash(&closed)
+        };
+        (u32::from_le_bytes(*found) == expected)
+            .then_some(())
+            .ok_or(CorruptEvent("checksum does not match"))
+    }
+
+    /// Parses a GTID event of MySQL, whether plain, tagged or anonymous. Returns `None` if it is damaged.
+    pub(crate) fn gtid(&self) -> Option<GtidEvent> {
+        // The parser requires a format description, but does not read it.
+        static FORMAT: LazyLock<FormatDescriptionEvent<'static>> =
+            LazyLock::new(|| FormatDescriptionEvent::new(BinlogVersion::Version4));
+        let mut body = ParseBuf(self.data());
+        let context = BinlogCtx::new(BinlogEventHeader::LEN + body.len(), &FORMAT, self.kind());
+        body.parse(context).ok().filter(|_| body.is_empty())
     }
 }
 
@@ -277,6 +351,28 @@ mod tests {
 
     use super::*;
 
+    /// Builds a format description of MySQL 8.4 that declares CRC32 checksums.
+    fn format_description() -> Vec<u8> {
+        let mut bytes = vec![0; 100];
+        (bytes[4], bytes[9], bytes[99]) = (kind::FORMAT_DESCRIPTION, 104, 1);
+        bytes[21..26].copy_from_slice(b"8.4.0");
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        bytes
+    }
+
+    #[test]
+    fn checksum_covers_every_bit_except_the_in_use_flag() {
+        let intact = format_description();
+        assert!(Event::read(&intact, false).unwrap().has_checksum());
+        for bit in 0..intact.len() * 8 {
+            let mut bytes = intact.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let is_verified =
+                Event::read(&bytes, true).is_ok_and(|event| event.has_checksum() && event.verify_checksum().is_ok());
+            assert_eq!(is_verified, bit == FLAGS_AT * 8, "bit {bit}");
+        }
+    }
+
     #[test]
     fn parses_query_schema_and_text() {
         let body = [&[0; 8][..], &[2, 0, 0, 3, 0], &[9, 9, 9], b"db\0", b"BEGIN"].concat();
@@ -310,6 +406,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(body in prop::collection::vec(any::<u8>(), 0..60)) {
+            let _ = Event::read(&body, true);
             let _ = Query::read(&body);
             let _ = Query::read_load(&body);
             let _ = rotation(&body);

@@ -5,13 +5,11 @@
 
 use std::sync::Arc;
 
-use mysql_common::binlog::events::Event;
-
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::dump_feed::FeedItem;
-use crate::mysql::source::binlog::event::{self, CorruptEvent, Query, Verb, kind};
+use crate::mysql::source::binlog::event::{self, CorruptEvent, Event, Query, Verb, kind};
 use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::marks::{Mark, TransactionHead, TransactionMarks};
 use crate::mysql::source::binlog::xid::XaStatement;
@@ -21,9 +19,9 @@ use crate::mysql::source::binlog::xid::XaStatement;
 pub(crate) enum LogEntry {
     Begin(Arc<TransactionHead>),
     /// An event, and the file offset at which it ends. An event in a compressed transaction ends with that transaction.
-    Event(Arc<Event>, u64),
+    Event(Event, u64),
     /// An event of a transaction that reuses a MariaDB GTID.
-    Reused(Arc<TransactionId>, Arc<Event>),
+    Reused(Arc<TransactionId>, Event),
     /// Transactions whose events the reader does not need.
     Empty(Box<EmptyRange>),
     /// A heartbeat or a log rotation.
@@ -114,14 +112,14 @@ impl Framer {
     }
 
     fn frame(&mut self, event: Event) -> Result<Option<LogEntry>, CorruptEvent> {
-        let event_kind = event.header().event_type_raw();
+        let event_kind = event.kind();
         // An artificial event, which the server generates for the dump, has no position and may have no checksum.
         if event.header().log_pos() != 0 || self.open.is_some() && event_kind > kind::ROTATE {
-            event::verify_checksum(&event)?;
+            event.verify_checksum()?;
         }
         match self.marks.read(&event)? {
             Mark::Known => return Ok(None),
-            Mark::Reused(gtid) => return Ok(Some(LogEntry::Reused(Arc::new(gtid), Arc::new(event)))),
+            Mark::Reused(gtid) => return Ok(Some(LogEntry::Reused(Arc::new(gtid), event))),
             Mark::Begin(head) => return Ok(Some(self.begin(head.into()))),
             Mark::None => {}
         }
@@ -141,7 +139,7 @@ impl Framer {
     /// Events in a compressed transaction have no position or checksum of their own.
     fn frame_inner(&mut self, event: Event, end: u64) -> Result<Option<LogEntry>, CorruptEvent> {
         let is_outer = matches!(
-            event.header().event_type_raw(),
+            event.kind(),
             kind::GTID
                 | kind::TAGGED_GTID
                 | kind::ANONYMOUS_GTID
@@ -180,14 +178,14 @@ impl Framer {
             self.received.add(&gtid);
             self.ended = Some((gtid, open.head.commit_us));
         }
-        LogEntry::Event(Arc::new(event), end)
+        LogEntry::Event(event, end)
     }
 }
 
 impl OpenTransaction {
     /// Takes the transaction's next event, and returns whether it is the last.
     fn ends_with(&mut self, event: &Event) -> bool {
-        let text = match event.header().event_type_raw() {
+        let text = match event.kind() {
             kind::XID | kind::XA_PREPARE => return true,
             kind::QUERY => Query::read(event.data()).map_or(&[][..], |query| query.text),
             kind::QUERY_COMPRESSED | kind::EXECUTE_LOAD_QUERY => &[],

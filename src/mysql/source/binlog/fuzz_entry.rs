@@ -1,12 +1,10 @@
 //! Entry point for the fuzz targets: decodes binlog bytes into changes.
 
-use mysql_common::binlog::consts::BinlogVersion;
-use mysql_common::binlog::events::{Event, FormatDescriptionEvent};
-
 use crate::core::row::change::Row;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
+use crate::mysql::source::binlog::event::Event;
 use crate::mysql::source::binlog::offline::Decoder;
 use crate::mysql::source::binlog::scope::Scope;
 
@@ -47,5 +45,5 @@ fn event(kind: u8, body: &[u8]) -> Option<Event> {
     bytes.extend_from_slice(&size.to_le_bytes());
     bytes.extend_from_slice(&[0; 6]);
     bytes.extend_from_slice(body);
-    Event::read(&FormatDescriptionEvent::new(BinlogVersion::Version4), &bytes[..]).ok()
+    Event::read(&bytes, false).ok()
 }

@@ -146,7 +146,7 @@ impl LoggedHistory<'_> {
                 FeedItem::Inner(event, _) => (event, Mark::None),
                 FeedItem::End => return Err(self.not_found(gtid)),
             };
-            let event_kind = event.header().event_type_raw();
+            let event_kind = event.kind();
             if let Some(commit_us) = found {
                 let query = Query::read(event.data()).ok().filter(|_| event_kind == kind::QUERY);
                 let verb = query.map(|query| Verb::of(query.text));

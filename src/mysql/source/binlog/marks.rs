@@ -3,11 +3,11 @@
 //! Everything that reads a dump passes each event through `TransactionMarks::read`, so only this file knows the events that mark
 //! a transaction on each kind of server.
 
-use mysql_async::binlog::events::{AnonymousGtidEvent, Event, GtidEvent};
+use mysql_common::binlog::events::GtidEvent;
 
 use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
-use crate::mysql::source::binlog::event::{CorruptEvent, kind, rotation};
+use crate::mysql::source::binlog::event::{CorruptEvent, Event, kind, rotation};
 use crate::mysql::source::binlog::listing::full_offset;
 use crate::mysql::source::binlog::mariadb;
 use crate::mysql::source::binlog::xid::Xid;
@@ -95,7 +95,7 @@ impl TransactionMarks {
 
     /// Takes the next event that is not inside a compressed transaction.
     pub(crate) fn read(&mut self, event: &Event) -> Result<Mark, CorruptEvent> {
-        let event_kind = event.header().event_type_raw();
+        let event_kind = event.kind();
         self.advance(event)?;
         let Some(mut head) = self.head(event)? else {
             if event_kind == kind::GTID_LIST {
@@ -193,10 +193,8 @@ impl TransactionMarks {
     fn head(&self, event: &Event) -> Result<Option<TransactionHead>, CorruptEvent> {
         let header = event.header();
         let mut head = match header.event_type_raw() {
-            kind::GTID | kind::TAGGED_GTID => mysql_head(&event.read_event().map_err(|_| WRONG)?),
-            kind::ANONYMOUS_GTID if self.form == PositionForm::File => {
-                mysql_head(&event.read_event::<AnonymousGtidEvent>().map_err(|_| WRONG)?.0)
-            }
+            kind::GTID | kind::TAGGED_GTID => mysql_head(&event.gtid().ok_or(WRONG)?),
+            kind::ANONYMOUS_GTID if self.form == PositionForm::File => mysql_head(&event.gtid().ok_or(WRONG)?),
             kind::MARIADB_GTID => mariadb_head(mariadb::GtidEvent::read(event.data(), header.server_id()).ok_or(WRONG)?),
             _ => return Ok(None),
         };

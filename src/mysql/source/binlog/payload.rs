@@ -5,11 +5,10 @@
 //! be corrupt.
 
 use bytes::{Buf, BytesMut};
-use mysql_common::binlog::EventStreamReader;
-use mysql_common::binlog::events::{BinlogEventHeader, Event};
+use mysql_common::binlog::events::BinlogEventHeader;
 use zstd::stream::raw::{Decoder, InBuffer, Operation, OutBuffer};
 
-use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, PayloadFields, payload_fields};
+use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, Event, PayloadFields, payload_fields};
 
 /// Bytes inflated at once.
 const STEP_BYTES: usize = 64 << 10;
@@ -72,12 +71,12 @@ impl Payload {
     }
 
     /// Returns the next event of the transaction; `None` if more bytes are needed or no events are left.
-    pub(crate) fn step(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
+    pub(crate) fn step(&mut self, content: &mut BytesMut) -> Result<Option<Event>, CorruptEvent> {
         if self.inflater.is_none() && !self.open(content)? {
             return Ok(None);
         }
         if self.last.is_none() {
-            let Some(event) = self.inflate(content, events)? else {
+            let Some(event) = self.inflate(content)? else {
                 return Ok(None);
             };
             let Some(inflater) = &self.inflater else { return Ok(None) };
@@ -118,10 +117,10 @@ impl Payload {
         Ok(())
     }
 
-    fn inflate(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
+    fn inflate(&mut self, content: &mut BytesMut) -> Result<Option<Event>, CorruptEvent> {
         loop {
             let Some(inflater) = &mut self.inflater else { return Ok(None) };
-            if let Some(event) = inflater.event(events)? {
+            if let Some(event) = inflater.event()? {
                 return Ok(Some(event));
             }
             let offered = usize::try_from(self.event_left).unwrap_or(usize::MAX).min(content.len());
@@ -212,7 +211,7 @@ impl Inflater {
     }
 
     /// Returns the first decompressed event once it is complete.
-    fn event(&mut self, events: &mut EventStreamReader) -> Result<Option<Event>, CorruptEvent> {
+    fn event(&mut self) -> Result<Option<Event>, CorruptEvent> {
         const WRONG: CorruptEvent = CorruptEvent("an event in a compressed transaction");
         let Some(size) = self.plain.get(9..13) else { return Ok(None) };
         let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
@@ -227,7 +226,6 @@ impl Inflater {
         }
         let bytes = self.plain.split_to(size);
         self.left -= size as u64;
-        let event = events.read_decompressed(&bytes[..]).map_err(|_| WRONG)?;
-        event.ok_or(WRONG).map(Some)
+        Event::read(&bytes, false).map(Some)
     }
 }

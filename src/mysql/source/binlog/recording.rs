@@ -38,7 +38,7 @@ impl<'a> DumpPlayer<'a> {
             if let FeedItem::Event(event) = &delivered {
                 match self.marks.read(event).map_err(unreadable)? {
                     Mark::Begin(head) => self.is_skipping = !self.received.add(&head.gtid),
-                    _ => self.is_skipping &= event.header().event_type_raw() != kind::ROTATE,
+                    _ => self.is_skipping &= event.kind() != kind::ROTATE,
                 }
             }
             if !self.is_skipping {

@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_common::binlog::events::Event;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -18,7 +17,7 @@ use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::delivery::{Delivery, DeliverySender, Urgency};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
-use crate::mysql::source::binlog::event::{Query, Verb, kind};
+use crate::mysql::source::binlog::event::{Event, Query, Verb, kind};
 use crate::mysql::source::binlog::framer::{EmptyRange, Framer, LogEntry};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::rows_event::ends_statement;
@@ -123,7 +122,7 @@ impl Subscriber {
 /// The subscribers of a table.
 #[derive(Debug)]
 struct Route {
-    map: Arc<Event>,
+    map: Event,
     subscribers: Vec<usize>,
     /// Rows of the progress table give the origin of any other rows in their transaction.
     is_progress: bool,
@@ -264,8 +263,8 @@ impl Router {
     }
 
     /// Decides who needs an event of the open transaction.
-    fn audience(&mut self, event: &Arc<Event>) -> Audience {
-        match event.header().event_type_raw() {
+    fn audience(&mut self, event: &Event) -> Audience {
+        match event.kind() {
             kind::TABLE_MAP => self.map_table(event).map_or(Audience::Everyone, Audience::Table),
             _ if is_rows(event) => table_id(event.data()).map_or(Audience::Everyone, Audience::Table),
             kind::ROWS_QUERY => Audience::StatementText,
@@ -280,7 +279,7 @@ impl Router {
     }
 
     /// Finds the subscribers of a table map's table, and returns its ID; `None` if the event cannot be read.
-    fn map_table(&mut self, map: &Arc<Event>) -> Option<u64> {
+    fn map_table(&mut self, map: &Event) -> Option<u64> {
         let id = table_id(map.data()).ok()?;
         if self.routes.get(&id).is_some_and(|route| route.map.data() == map.data()) {
             return Some(id);
@@ -292,7 +291,7 @@ impl Router {
         let table = table_map::table_of(map.data())?;
         let is_subscribed = |at: &usize| matches!(&self.subscribers[*at], Some(one) if one.interest.includes(&table));
         let route = Route {
-            map: Arc::clone(map),
+            map: map.clone(),
             subscribers: (0..self.subscribers.len()).filter(is_subscribed).collect(),
             is_progress: is_progress(&table),
         };
@@ -414,7 +413,7 @@ fn join(subscriber: &mut Subscriber, held: &[LogEntry], statement_text: Option<&
 
 fn is_rows(event: &Event) -> bool {
     matches!(
-        event.header().event_type_raw(),
+        event.kind(),
         kind::WRITE_ROWS_V1..=kind::DELETE_ROWS_V1
             | kind::WRITE_ROWS..=kind::DELETE_ROWS
             | kind::PARTIAL_UPDATE_ROWS

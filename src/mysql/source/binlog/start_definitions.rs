@@ -7,8 +7,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mysql_async::binlog::events::Event;
-
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
 use crate::core::ddl::statement::{self, DdlStatement};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
@@ -22,7 +20,7 @@ use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::{ReaderOptions, open_dump};
-use crate::mysql::source::binlog::event::{CorruptEvent, Query, Verb, kind};
+use crate::mysql::source::binlog::event::{CorruptEvent, Event, Query, Verb, kind};
 use crate::mysql::source::binlog::marks::{Mark, TransactionHead};
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::binlog::start_position::next_event;
@@ -91,7 +89,7 @@ struct TableHistory {
 impl TableHistory {
     /// Returns the event's statement if it may have changed a table that existed at the start position.
     fn obstacle(&mut self, event: &Event) -> Result<Option<Redactable>, CorruptEvent> {
-        let body = match event.header().event_type_raw() {
+        let body = match event.kind() {
             kind::QUERY => event.data(),
             kind::QUERY_COMPRESSED => &mariadb::inflated(kind::QUERY_COMPRESSED, event.data())?.1,
             _ => return Ok(None),

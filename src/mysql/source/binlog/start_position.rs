@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use mysql_async::binlog::events::Event;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -18,7 +17,7 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_connection::{ReaderOptions, explain, open_dump_at};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
-use crate::mysql::source::binlog::event::kind;
+use crate::mysql::source::binlog::event::{Event, kind};
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::binlog::listing::{self, EventListing};
 use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};
