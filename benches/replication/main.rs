@@ -122,12 +122,6 @@ async fn main() {
     let options = Options::read();
     link::run(options.scaled(10), |name| options.wants(name)).await;
     harness::set_durability(support::servers::servers().target, !options.is_relaxed).await;
-    if options.only.is_empty() || options.only.iter().any(|only| only.starts_with("line")) {
-        bandwidth::run(&options).await;
-    }
-    if options.wants("resync") {
-        resync::run(&options).await;
-    }
     let mut report = Report::default();
     let builds = peers::builds(&options);
     for workload in workload::all(&options) {
@@ -135,6 +129,12 @@ async fn main() {
             harness::run_workload(&workload, &options, &builds, &mut report).await;
             options.save(&report);
         }
+    }
+    if options.only.is_empty() || options.only.iter().any(|only| only.starts_with("line")) {
+        bandwidth::run(&options).await;
+    }
+    if options.wants("resync") {
+        resync::run(&options).await;
     }
     for workload in copy::all(&options) {
         if options.wants(workload.name) {

@@ -109,6 +109,9 @@ pub fn all(options: &Options) -> Vec<Workload> {
     let one = vec!["bench".to_owned()];
     let narrow = "id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY, a INT NOT NULL, b INT NOT NULL";
     vec![
+        // First, because it needs fresh servers. Each transaction on a parent table clears the server's write set history, whose
+        // hash table never shrinks. After the other workloads, that takes about 3 ms for each commit and slows down the replica.
+        crate::tpcc::workload(options),
         Workload {
             name: "W1",
             about: "single-row inserts, narrow",
@@ -234,6 +237,5 @@ pub fn all(options: &Options) -> Vec<Workload> {
             rows: 4 * n(50_000),
             backlog: Backlog::Sysbench("oltp_write_only"),
         },
-        crate::tpcc::workload(options),
     ]
 }
