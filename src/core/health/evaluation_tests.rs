@@ -171,6 +171,14 @@ fn is(situation: &str, health: &str) -> Value {
 }
 
 #[test]
+fn lag_of_a_released_job_ignores_the_last_brief() {
+    let paused = Fixture::new(&json!({"holds": ["pause"], "released": true}));
+    assert_eq!(paused.job().lag_ms(NOW_MS), Some(NOW_MS));
+    let resumed = Fixture::new(&json!({"released": true, "epoch": 1}));
+    assert_eq!(resumed.job().lag_ms(NOW_MS), Some(0));
+}
+
+#[test]
 fn only_automatic_holds_need_attention() {
     check([
         (json!({"holds": ["failed"]}), is("failed", "act")),

@@ -40,6 +40,10 @@ impl<'a> JobSummary<'a> {
         if let Some(brief) = &mut brief {
             // The last brief of an unresponsive owner may be stale, so it cannot show that the job is caught up.
             brief.is_caught_up &= owner.is_some_and(|owner| owner.state == MemberState::Alive);
+            // The release of a claim can arrive before gossip withdraws the brief of the sink that has ended.
+            if (record.claim.as_ref()).is_some_and(|claim| claim.is_released && brief.epoch <= claim.epoch) {
+                brief.lag_ms = None;
+            }
         }
         let effective = effective(record);
         let spec = match &effective {
