@@ -22,5 +22,6 @@ mod replication;
 mod resync;
 mod security;
 mod support;
+mod transforms;
 mod transport;
 mod verify;

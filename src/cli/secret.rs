@@ -32,7 +32,7 @@ pub enum SecretCommand {
         /// A database that the password may be sent to, written as in the job file; may be repeated
         #[arg(long = "for", required = true, value_name = "HOST:PORT")]
         endpoints: Vec<String>,
-        /// The allowed uses: read (a source), write (a target), switch [default: read, or the current setting]
+        /// The allowed uses: read (a source), write (a target), switch, mask (the key of a hash) [default: read, or the current setting]
         #[arg(long = "use", value_name = "USE", value_delimiter = ',')]
         uses: Vec<SecretUse>,
         /// Allow only this schema (a trailing * is a wildcard); may be repeated [default: all, or the current setting]
@@ -59,7 +59,7 @@ pub enum SecretCommand {
     Allow {
         /// Name of the secret
         name: String,
-        /// read, write or switch
+        /// read, write, switch or mask
         #[arg(
             long = "use",
             value_name = "USE",
@@ -133,6 +133,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 None => NewPassword::Text(read_password(name)?),
             };
             let certificates = match certificates.as_slice() {
+                [] if *uses == [SecretUse::Mask] => Vec::new(),
                 [] => Some(fetch_certificates(&endpoints, name)?)
                     .filter(|shown| !shown.is_empty())
                     .unwrap_or_else(|| trusted_certificates(&store, name, &endpoints)),

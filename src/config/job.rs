@@ -151,11 +151,28 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
 
 /// Refuses settings outside of `[sink]` that require a MySQL target, if the job has a different kind of target.
 fn check_sink_support(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultList) {
+    let rules = &spec.selection.rules;
     let settings = [
         ("verify", "[verify]", spec.verify.is_some()),
         ("apply", "check = \"image\"", spec.apply.check == RowCheck::Image),
         ("filter", "a schema change in `skip`", skips_ddl),
+        (
+            "tables",
+            "a soft delete (`on_delete`)",
+            rules.iter().any(|rule| rule.transforms.deleted_at().is_some()),
+        ),
     ];
+    if matches!(&spec.sink.kind, SinkSpec::Kafka(sink) if sink.records.wants_query())
+        && rules.iter().any(|rule| !rule.transforms.mask.is_empty())
+    {
+        faults.value_at(
+            "tables",
+            root.key_at("tables").unwrap_or_default(),
+            "`mask` together with query = true, which publishes statements with their real values",
+            "one of the two",
+            "query = false",
+        );
+    }
     for (key, what, is_used) in settings {
         if is_used && let Err(fault) = spec.require_mysql(what) {
             faults.add_external(root.key_at(key).unwrap_or_default(), key, fault);

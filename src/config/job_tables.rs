@@ -10,6 +10,7 @@ use strum::VariantArray;
 
 use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
+use crate::config::job_transforms::transforms;
 use crate::core::filter::parse::parse;
 use crate::core::filter::row_filter::FILTER_BYTES_MAX;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
@@ -31,7 +32,18 @@ pub(crate) fn table_selection(
     skip: Vec<RowKind>,
     faults: &mut FaultList,
 ) -> (Vec<TableName>, Selection) {
-    let blocks = root.sections("tables", &["schema", "table", "where", "columns", "to", "merge"], faults);
+    let known = [
+        "schema",
+        "table",
+        "where",
+        "columns",
+        "to",
+        "merge",
+        "add",
+        "mask",
+        "on_delete",
+    ];
+    let blocks = root.sections("tables", &known, faults);
     let exclude_blocks = root.sections("exclude", &["schema", "table"], faults);
     let patterns = patterns(&blocks) + patterns(&exclude_blocks);
     if patterns > NAME_PATTERNS_MAX {
@@ -80,9 +92,8 @@ fn patterns(blocks: &[Section<'_, '_>]) -> usize {
 
 /// Returns the rule's table if the rule names it exactly and replicates it unchanged.
 fn plain(rule: &TableRule) -> Option<TableName> {
-    let is_plain = rule.filter.is_none() && rule.columns.is_empty() && rule.to.is_empty() && !rule.merge;
     match (&rule.which.schema, rule.which.table.as_ref()?) {
-        (NamePattern::Exact(schema), NamePattern::Exact(table)) if is_plain => {
+        (NamePattern::Exact(schema), NamePattern::Exact(table)) if rule.is_plain() => {
             Some(TableName::new(schema.clone(), table.clone()))
         }
         _ => None,
@@ -101,6 +112,7 @@ fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> O
     let columns = columns(block, faults);
     let groups = which.as_ref().map_or(usize::MAX, NameSelector::groups);
     let to = renaming(block, groups, meta_schema, faults);
+    let transforms = transforms(block, faults);
     let which = which?;
     let place = which.place();
     let rule = TableRule {
@@ -109,6 +121,7 @@ fn rule(block: &Section<'_, '_>, meta_schema: &str, faults: &mut FaultList) -> O
         columns,
         to,
         merge: block.flag_or("merge", false, faults),
+        transforms,
     };
     Some((rule, place))
 }

@@ -15,6 +15,7 @@ mod job_placement;
 mod job_policy;
 pub mod job_set;
 mod job_tables;
+mod job_transforms;
 mod job_verify;
 pub(crate) mod link_limits;
 pub(crate) mod receivers;

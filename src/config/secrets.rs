@@ -79,6 +79,9 @@ pub enum SecretError {
         /// The option of `peer secret allow` that grants the missing permission.
         option: String,
     },
+    /// The key of a hash mask is missing, too short, or not allowed as a key.
+    #[error("secret `{name}` cannot be the key of a mask: {reason}")]
+    NoMaskKey { name: String, endpoint: String, reason: String },
     /// A file or folder is invalid, or other users can read or change it.
     #[error("cannot use `{}`: {reason}", .path.display())]
     Unusable { path: PathBuf, reason: String, fix: String },
@@ -88,7 +91,7 @@ impl SecretError {
     /// Stable number of this kind of error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Missing { .. } => ErrorCode::SecretMissing,
+            Self::Missing { .. } | Self::NoMaskKey { .. } => ErrorCode::SecretMissing,
             Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
             Self::Forbidden { .. } => ErrorCode::SecretUseForbidden,
@@ -108,6 +111,10 @@ impl SecretError {
                      exist yet, `peer grants FILE --apply` creates both the account and the secret"
                 )
             }
+            Self::NoMaskKey { name, endpoint, .. } => format!(
+                "on a peer in the source's site, run `openssl rand -hex 32 | peer secret set {name} --for {endpoint} --use mask`. If \
+                 the key already exists, copy the secret's file instead, because every peer must use the same key"
+            ),
             Self::NotFor { name, endpoint } => format!(
                 "`peer secret list` on the peer's machine shows the endpoints that `{name}` is bound to; if the job's endpoint \
                  is correct, run: peer secret set {name} --for {endpoint}"
@@ -118,7 +125,7 @@ impl SecretError {
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
-            Self::Forbidden { .. } => "a secret that allows this use",
+            Self::Forbidden { .. } | Self::NoMaskKey { .. } => "a secret that allows this use",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
         Fault::new(self.code(), object, self.to_string(), expected, self.fix())

@@ -79,6 +79,8 @@ error_codes! {
     TargetTableCollision = 1122,
     InvalidColumnSelection = 1123,
     InvalidRowFilter = 1124,
+    InvalidTransform = 1125,
+    MaskAtRisk = 1126,
 
     // Transport
     ClusterKeyMismatch = 1201,

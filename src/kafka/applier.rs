@@ -505,7 +505,10 @@ impl<'a> KafkaApplier<'a> {
         if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
             emptied.push(table.clone());
         }
-        for id in ids_of(&next.tables, |table| emptied.contains(&table.name)) {
+        // A truncate record would tell consumers to discard the rows of every origin.
+        for id in ids_of(&next.tables, |table| {
+            emptied.contains(&table.name) && !table.transforms().has_origin()
+        }) {
             self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
         }
         Ok(())

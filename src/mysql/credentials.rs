@@ -5,13 +5,20 @@
 
 use std::sync::OnceLock;
 
+use itertools::Itertools;
+
 use crate::config::secrets::{self, KnownPassword, SecretError, SecretStore, shell_word};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
+use crate::core::scope::masking::MaskKeys;
 use crate::core::secret_inventory::SecretInventory;
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::{group_primaries, tls};
+
+/// A shorter key could be guessed from a value and its hash.
+const MASK_KEY_BYTES_MIN: usize = 16;
 
 static STORE: OnceLock<SecretStore> = OnceLock::new();
 
@@ -62,6 +69,9 @@ pub(crate) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> 
     Ok(match &spec.password {
         Secret::Named(name) => {
             let known = find(spec, name)?;
+            if known.policy.uses().iter().eq([&SecretUse::Mask]) {
+                return Err(forbidden(spec, "logging in".into(), "--use read".into()));
+            }
             Credentials {
                 schemas: known.policy.schemas().clone(),
                 password: known.text,
@@ -82,7 +92,45 @@ pub(crate) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> 
 pub(crate) fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
     let database = spec.database(task);
     let forbidden = permit_use(database, SecretUse::of(task))?.and_then(|policy| policy.forbidden_schema(spec, task));
-    forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, &schema)))
+    forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, &schema)))?;
+    if task == Task::Source {
+        mask_keys(database, spec.selection.mask_secrets())?;
+    }
+    Ok(())
+}
+
+/// Returns the keys in these secrets, each of which must be bound to `source` and allow the use `mask`.
+pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, secrets: impl IntoIterator<Item = &'a str>) -> Result<MaskKeys, Error> {
+    let mut keys = MaskKeys::default();
+    for name in secrets.into_iter().unique() {
+        let source = group_primaries::resolve(source)?;
+        let reason = match find(&source, name) {
+            Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => format!("it allows only {}", known.policy),
+            Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"),
+            Ok(known) => {
+                keys.insert(name, &known.text);
+                continue;
+            }
+            Err(Error::Secret { reason, .. }) if !matches!(*reason, SecretError::Unusable { .. }) => reason.to_string(),
+            Err(error) => return Err(error),
+        };
+        let error = SecretError::NoMaskKey {
+            name: name.to_owned(),
+            endpoint: secrets::endpoint(&source.host, source.port),
+            reason,
+        };
+        return Err(secret_error(&source, error));
+    }
+    Ok(keys)
+}
+
+/// Records in each table the keys with which this peer would hash its values.
+pub(crate) fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+    let keys = mask_keys(source, tables.iter().flat_map(|table| table.transforms().secrets()))?;
+    for table in tables {
+        table.mask_fingerprint = keys.fingerprint(table);
+    }
+    Ok(())
 }
 
 /// Fails unless the secret allows access to these schemas. Use it for schema names that arrive in a request from another peer.

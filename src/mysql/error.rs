@@ -296,6 +296,8 @@ pub struct MismatchedRow {
     pub kind: ConflictKind,
     /// Whether the conflict is with a different row, which already has one of this row's new unique key values.
     pub is_unique_violation: bool,
+    /// Names the shards that write to the table, if a duplicate may come from two of them.
+    pub shards: Option<String>,
     /// What the source did: `insert`, `update` or `delete`.
     pub operation: String,
     /// The row's key as SQL, such as `(17)`, or its first values if the table is keyless.
@@ -382,7 +384,11 @@ impl Error {
             Self::RowMismatch { row, gtid, others } => {
                 let operation = &row.operation;
                 let place = transaction_suffix(gtid, *others);
-                redactable!("{}, so the source's {operation} cannot be applied{place}", row.summary())
+                let shards = row.shards.as_ref().map(|shards| format!("; {shards}")).unwrap_or_default();
+                redactable!(
+                    "{}, so the source's {operation} cannot be applied{place}{shards}",
+                    row.summary()
+                )
             }
             Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),
             Self::Unsuitable {

@@ -8,6 +8,7 @@ use crate::core::disposition::Disposition;
 use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
+use crate::core::scope::fan_in::ORIGIN_FIX;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::{quote, server_message};
@@ -40,7 +41,9 @@ impl Error {
                 ..
             } => Some(resync(table)),
             // A conflict in a copied row would recur, and only a policy can decide between concurrent changes.
-            Self::RowMismatch { row, gtid, .. } if !gtid.is_empty() && row.kind != ConflictKind::Concurrent => {
+            Self::RowMismatch { row, gtid, .. }
+                if !gtid.is_empty() && row.kind != ConflictKind::Concurrent && row.shards.is_none() =>
+            {
                 Some(resync(&row.table))
             }
             Self::InTransaction { error, .. } => error.remedy(),
@@ -109,6 +112,12 @@ impl Error {
                  resume them. No policy resolves a change that cascades or lacks columns: see docs/guides/two-way.md"
                     .into()
             }
+            Self::RowMismatch { row, .. } if row.shards.is_some() => format!(
+                "`peer conflicts JOB` shows both rows. If the shards' keys overlap, do not overwrite either row: remove `merge` and \
+                 {ORIGIN_FIX}. Then drop the target table, and run `peer submit --update`. If the existing row belongs to no \
+                 shard, delete it and run `peer resume JOB`"
+            )
+            .into(),
             Self::RowMismatch { gtid, .. } => mismatch_fix(gtid).into(),
             Self::InTransaction { gtid, error } => redactable!(
                 "{}; to skip the transaction, run `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB`",

@@ -26,6 +26,8 @@ pub struct TableModel {
     removed: BTreeMap<u64, Removal>,
     /// The ids of the rows that were on the target at the last comparison, and that no accident has removed there.
     confirmed: BTreeSet<u64>,
+    /// The ids of the rows that the target had marked as deleted at the last comparison.
+    pub marked: BTreeSet<u64>,
     /// Whether the target may have missed changes since the last comparison, or was damaged.
     pub has_gap: bool,
     /// Whether the target's table still has its own column and index.
@@ -75,12 +77,14 @@ impl TableModel {
 
     pub fn damage_on_target(&mut self, id: u64) {
         self.confirmed.remove(&id);
+        self.marked.remove(&id);
         self.has_gap = true;
     }
 
     pub fn drop_on_target(&mut self) {
         self.kept.clear();
         self.confirmed.clear();
+        self.marked.clear();
         self.has_gap = true;
         self.is_wider = false;
     }

@@ -1,6 +1,6 @@
 //! Compares a target table with the model and with its sources, by plain SELECTs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use itertools::{EitherOrBoth, Itertools};
@@ -14,6 +14,12 @@ use crate::differential::session::{Session, TextRow};
 /// The name of the column and of the index that only a wider target has. The tester sets the column to the row's id.
 pub const OWN: &str = "own";
 
+/// The columns that transforms add.
+const ADDED: [&str; 3] = ["site", "changed_at", "deleted_at"];
+
+/// What `keep_last = 2` gives.
+const MASKED_NOTE: &str = "CONCAT(REPEAT('*', CHAR_LENGTH(note) - 2), RIGHT(note, 2))";
+
 pub struct Comparison<'a> {
     pub topology: &'a Topology,
     pub sessions: &'a mut BTreeMap<Site, Session>,
@@ -23,15 +29,45 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Returns the `v` of each row that only the target has, by id.
-    pub fn run(mut self) -> Outcome<BTreeMap<u64, u64>> {
+    /// Returns the `v` of each row that only the target has, by id, and the ids of the rows that are marked as deleted.
+    pub fn run(mut self) -> Outcome<(BTreeMap<u64, u64>, BTreeSet<u64>)> {
         let columns = self.compare_definitions()?;
         let leftovers = self.compare_with_model()?;
         self.compare_with_sources(&columns, &leftovers)?;
         if self.model.is_wider {
             self.check_own_column()?;
         }
-        Ok(leftovers)
+        Ok((leftovers, self.check_marked_rows()?))
+    }
+
+    /// Checks that no row that was marked as deleted has disappeared, and returns the rows that are marked now.
+    fn check_marked_rows(&mut self) -> Outcome<BTreeSet<u64>> {
+        if !self.topology.marks_deletes(self.table) {
+            return Ok(BTreeSet::new());
+        }
+        let mut ids = |condition: &str| -> BTreeSet<u64> {
+            let sql = format!("SELECT id FROM {} WHERE {condition}", self.table.name());
+            self.session(self.target)
+                .column(&sql)
+                .iter()
+                .map(|id| id.parse().unwrap())
+                .collect()
+        };
+        let all = ids("TRUE");
+        let marked = ids("deleted_at IS NOT NULL");
+        match self.model.marked.difference(&all).next() {
+            Some(id) => Err(Failure::Loss(self.describe(format!("the deleted row {id} is gone")))),
+            None => Ok(marked),
+        }
+    }
+
+    /// Returns the condition for the target's rows that are not marked as deleted.
+    fn live_rows(&self) -> &'static str {
+        if self.topology.marks_deletes(self.table) {
+            "deleted_at IS NULL"
+        } else {
+            "TRUE"
+        }
     }
 
     /// Returns the names of the replicated columns.
@@ -40,6 +76,13 @@ impl Comparison<'_> {
         if let Some(columns) = self.topology.columns(self.table) {
             expected.retain(|[kind, name, _]| kind != "column" || columns.contains(&name.as_str()));
         }
+        for [kind, name, parts] in &mut expected {
+            if kind == "unique" && self.topology.has_origin() {
+                parts.insert_str(0, "site,");
+            } else if kind == "unique" && name != "PRIMARY" && self.topology.marks_deletes(self.table) {
+                *kind = "index".into();
+            }
+        }
         let (own, mut actual): (Vec<_>, Vec<_>) = self.definition(self.target).into_iter().partition(|[_, name, _]| name == OWN);
         if self.model.is_wider && own.len() != 2 {
             return Err(Failure::Loss(
@@ -47,7 +90,7 @@ impl Comparison<'_> {
             ));
         }
         let is_decidable = |[_, name, _]: &[String; 3]| !self.model.undecidable_columns.contains(name);
-        actual.retain(is_decidable);
+        actual.retain(|line| is_decidable(line) && !ADDED.contains(&line[1].as_str()));
         self.require_equal(
             "definition",
             expected.iter().filter(|line| is_decidable(line)).cloned().collect(),
@@ -101,16 +144,35 @@ impl Comparison<'_> {
     /// Compares all replicated columns, which the model does not track.
     fn compare_with_sources(&mut self, columns: &[String], leftovers: &BTreeMap<u64, u64>) -> Outcome {
         let select = format!("SELECT {} FROM {}", columns.join(", "), self.table.name());
+        let masks_note = self.topology.masks_note(self.table);
+        let masked = if masks_note {
+            select.replace("note", MASKED_NOTE)
+        } else {
+            select.clone()
+        };
+        let has_origin = self.topology.has_origin();
+        let with_origin = |sql: &str, site: &str| {
+            if has_origin {
+                sql.replace("SELECT", &format!("SELECT {site},"))
+            } else {
+                sql.to_owned()
+            }
+        };
         let filter = self
             .topology
             .filter_modulus()
             .map(|modulus| format!(" WHERE v % {modulus} <> 0"));
         let mut expected: Vec<TextRow> = Vec::new();
         for site in self.topology.origins() {
-            let sql = select.clone() + filter.as_deref().unwrap_or_default();
+            let sql = with_origin(&masked, &format!("'{site:?}'")) + filter.as_deref().unwrap_or_default();
             expected.extend(self.session(*site).try_rows(&sql).unwrap());
         }
-        let sql = format!("{select} WHERE id NOT IN ({})", leftovers.keys().chain(&[0]).join(", "));
+        let sql = format!(
+            "{} WHERE id NOT IN ({}) AND {}",
+            with_origin(&select, "site"),
+            leftovers.keys().chain(&[0]).join(", "),
+            self.live_rows()
+        );
         let actual = self.session(self.target).try_rows(&sql).unwrap();
         self.require_equal(&format!("({})", columns.join(", ")), expected, actual)
     }
@@ -126,7 +188,7 @@ impl Comparison<'_> {
 
     /// Reads the id and one more column of each row of the target.
     fn pairs(&mut self, column: &str) -> Vec<(u64, u64)> {
-        let sql = format!("SELECT id, {column} FROM {}", self.table.name());
+        let sql = format!("SELECT id, {column} FROM {} WHERE {}", self.table.name(), self.live_rows());
         let rows = self.session(self.target).records(&sql).into_iter();
         rows.map(|[id, value]| (id.parse().unwrap(), value.parse().unwrap()))
             .collect()

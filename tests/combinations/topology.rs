@@ -87,6 +87,8 @@ pub struct Topology {
     /// Selects the second form of a kind; see the methods that read it.
     is_variant: bool,
     is_renamed: bool,
+    /// Whether the rules add columns, mask columns or mark deleted rows; see `transforms`.
+    is_transformed: bool,
     schema: String,
     /// The number of updates of the jobs so far. It changes the row filter and the size of the chunks.
     pub revision: u64,
@@ -99,6 +101,7 @@ impl Topology {
             kind,
             is_variant: random.below(2) == 0,
             is_renamed: random.below(3) == 0 && !matches!(kind, Kind::Pair | Kind::Chain),
+            is_transformed: seed / 7 % 2 == 1 && !matches!(kind, Kind::Pair | Kind::Chain),
             schema: format!("seed{seed}"),
             revision: 0,
         }
@@ -157,7 +160,41 @@ impl Topology {
 
     /// Whether the shards declare `merge = true` instead of ranges of ids.
     pub fn is_merged(&self) -> bool {
-        self.kind == Kind::Shards && self.is_variant
+        self.kind == Kind::Shards && self.is_variant && !self.is_transformed
+    }
+
+    /// Whether the shards are told apart by the origin column `site`.
+    pub fn has_origin(&self) -> bool {
+        self.kind == Kind::Shards && self.is_transformed
+    }
+
+    /// Whether `note` keeps only its last two characters.
+    pub fn masks_note(&self, table: Table) -> bool {
+        self.is_transformed && self.columns(table).is_none()
+    }
+
+    /// Whether a delete sets `deleted_at`. The key of `Names` changes, which such a table cannot follow.
+    pub fn marks_deletes(&self, table: Table) -> bool {
+        self.is_transformed && self.kind == Kind::Filtered && table != Table::Names
+    }
+
+    /// Whether the target has rows that are not the current rows of one source table.
+    pub fn has_foreign_rows(&self) -> bool {
+        matches!(self.kind, Kind::Archive | Kind::Shards) || self.marks_deletes(Table::Items)
+    }
+
+    /// Returns the lines of a table's rule that transform it, apart from the origin.
+    fn transforms(&self, table: Table) -> String {
+        let has_time = self.is_transformed && table == Table::Names && matches!(self.kind, Kind::Plain | Kind::Filtered);
+        let lines = [
+            (self.masks_note(table), "mask = { note = { keep_last = 2 } }\n"),
+            (self.marks_deletes(table), "on_delete = { set = \"deleted_at\" }\n"),
+            (has_time, "add = { changed_at = { from = \"commit-time\" } }\n"),
+        ];
+        lines
+            .into_iter()
+            .filter_map(|(is_used, line)| is_used.then_some(line))
+            .collect()
     }
 
     /// Whether the target starts from an outdated backup.
@@ -203,9 +240,12 @@ impl Topology {
         }
         text += &self.sink_settings(job);
         for table in self.tables() {
-            if let Some(modulus) = self.filter_modulus() {
+            if self.filter_modulus().is_some() || self.is_transformed {
                 text += &self.rule(job);
-                writeln!(text, "table = \"{}\"\nwhere = \"v % {modulus} <> 0\"", table.name()).unwrap();
+                write!(text, "table = \"{}\"\n{}", table.name(), self.transforms(*table)).unwrap();
+            }
+            if let Some(modulus) = self.filter_modulus() {
+                writeln!(text, "where = \"v % {modulus} <> 0\"").unwrap();
             }
             if let Some(columns) = self.columns(*table) {
                 writeln!(text, "columns = {columns:?}").unwrap();
@@ -234,6 +274,8 @@ impl Topology {
         }
         if self.is_merged() {
             text += "merge = true\n";
+        } else if self.has_origin() {
+            writeln!(text, "add = {{ site = {{ value = \"{:?}\", origin = true }} }}", job.source).unwrap();
         } else if self.kind == Kind::Shards {
             let operator = if job.source == Site::A { "<" } else { ">=" };
             writeln!(text, "where = \"id {operator} {}\"", Site::B.first_id()).unwrap();

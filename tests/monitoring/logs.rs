@@ -118,6 +118,7 @@ fn errors_with_values() -> Vec<Error> {
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
             is_unique_violation: false,
+            shards: None,
             table: peer::core::table::schema::TableName::new("s", "t"),
             kind: ConflictKind::Missing,
             operation: "update".into(),

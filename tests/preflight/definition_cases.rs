@@ -50,6 +50,7 @@ fn rule(
                 ..Renaming::default()
             },
             merge: false,
+            transforms: Default::default(),
         }];
     }
 }

@@ -34,6 +34,7 @@ fn whole_schema(fixture: &CheckFixture) -> impl Fn(&mut JobSpec) + Send + Sync +
             columns: Vec::new(),
             to: Renaming::default(),
             merge: false,
+            transforms: Default::default(),
         }];
     }
 }

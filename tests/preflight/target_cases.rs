@@ -239,6 +239,7 @@ fn filtered(fixture: &CheckFixture, filter: &'static str) -> impl Fn(&mut JobSpe
             columns: Vec::new(),
             to: Renaming::default(),
             merge: false,
+            transforms: Default::default(),
         }];
     }
 }

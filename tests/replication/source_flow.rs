@@ -392,3 +392,39 @@ async fn table_created_during_discovery_is_included() {
     let copied: Vec<&str> = change.copied.iter().map(|by| by.table.name.table.as_str()).collect();
     assert_eq!(copied, ["b"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
+async fn p13_decoded_frames_have_no_value_of_a_masked_column() {
+    let setup = [
+        "CREATE TABLE {s}.t (id INT PRIMARY KEY, a TEXT, b VARCHAR(20), c TEXT, clear TEXT)",
+        "INSERT INTO {s}.t VALUES (1, 'MARKER', 'MARKER-1', 'MARKER', 'CONTROL')",
+    ];
+    let schema = schema_with("flowmask", &setup).await;
+    let rule = "mask = { a = \"null\", b = { keep_last = 1 }, c = { value = \"x\" } }";
+    let job = JobFile {
+        extra: format!("[[tables]]\nschema = \"{}\"\n{rule}\n", schema.base),
+        ..JobFile::new("flowmask")
+    };
+    let mut subscription = subscribe(parse_job(&job.text(&schema, &[])).unwrap(), Progress::default()).await;
+    let mut frames = format!("{:?}", [subscription.item().await, subscription.item().await]);
+    frames += &format!("{:?}", subscription.chunk().await);
+    let changes = [
+        "INSERT INTO {s}.t VALUES (2, 'MARKER', 'MARKER-2', 'MARKER', 'CONTROL')",
+        "UPDATE {s}.t SET b = 'MARKER-3', id = 3 WHERE id = 2",
+        "SET binlog_row_image = MINIMAL; UPDATE {s}.t SET b = 'MARKER-4', clear = 'CONTROL!' WHERE id = 3",
+        "SET binlog_row_image = FULL; DELETE FROM {s}.t WHERE id = 1",
+        "ALTER TABLE {s}.t CHANGE a exposed TEXT, ADD a TEXT",
+    ];
+    let changes = changes.map(|sql| sql.replace("{s}", &schema.base));
+    servers().source.run(&changes.each_ref().map(String::as_str)).await;
+    let report = loop {
+        match subscription.next().await {
+            Received::Item(item) => frames += &format!("{item:?}"),
+            Received::Failed(report) => break format!("{report:?}"),
+        }
+    };
+    assert!(report.contains("PEER1126"), "{report}");
+    assert_eq!(frames.matches("CONTROL").count(), 6, "{frames}");
+    assert!(!(frames + &report).contains("MARKER"));
+}

@@ -132,7 +132,7 @@ impl Readiness<'_> {
         }
         if !is_reversible(self.spec) && (options.objects || !options.no_failback) {
             self.refuse(
-                "the job filters, renames or merges data",
+                "the job filters, renames, merges or transforms data, so the source's rows cannot be restored from the target's",
                 "a job that keeps the tables identical on the source and the target",
                 "switch with --no-failback and without --objects",
             );

@@ -229,12 +229,14 @@ impl ContinuousVerifier {
         let (report, found) = watch::channel(known.report.clone());
         let args = self.args(known.tables.clone(), known.copy.clone(), report);
         let mut rows = 0;
-        for (name, keys) in due {
-            let at = known.tables.iter().position(|table| table.on_target().name == name);
-            let Some(at) = at.filter(|at| known.report.tables[*at].left_out.is_none()) else {
+        for (at, table) in known.tables.iter().enumerate() {
+            let keys = due
+                .get(table.target_name())
+                .map(|keys| table.source_keys(keys))
+                .unwrap_or_default();
+            if keys.is_empty() || known.report.tables[at].left_out.is_some() {
                 continue;
-            };
-            let table = &known.tables[at];
+            }
             rows += keys.len() as u64;
             let texts: Vec<String> = keys.iter().map(|key| key_text(table, key)).collect();
             comparison::compare_keys(&args, at, keys).await?;

@@ -31,6 +31,7 @@ use crate::core::job::status::SinkStatus;
 use crate::core::member::require_link;
 use crate::core::placement::summary::JobRankings;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows, assume_unknown_history, skips_writes};
+use crate::core::scope::mask_guard;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::report::ExtraRows;
@@ -217,6 +218,14 @@ impl Verifications {
         credentials::permit(spec, Task::Source)?;
         if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
             credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
+            let others = match rows {
+                RowsRequest::Summaries(tables) => &tables[..],
+                _ => &[],
+            };
+            let wanted = spec.scope().selector();
+            for table in others.iter().chain([table]) {
+                mask_guard::check_request(table, &wanted).map_err(Error::refused)?;
+            }
             return self.digesters.answer(&server, table, rows).await;
         }
         let mut session = session::connect(&server).await?;

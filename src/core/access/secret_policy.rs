@@ -22,6 +22,8 @@ pub enum SecretUse {
     Write,
     /// Running `peer switch`, which changes `read_only` and creates objects.
     Switch,
+    /// Hashing masked columns. The secret is then a key, not a password.
+    Mask,
 }
 
 impl SecretUse {
@@ -37,10 +39,10 @@ impl FromStr for SecretUse {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = [Self::Read, Self::Write, Self::Switch]
+        let found = [Self::Read, Self::Write, Self::Switch, Self::Mask]
             .into_iter()
             .find(|one| one.to_string() == text);
-        found.ok_or_else(|| "valid uses are read, write and switch".to_owned())
+        found.ok_or_else(|| "valid uses are read, write, switch and mask".to_owned())
     }
 }
 

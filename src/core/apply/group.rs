@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
+use crate::core::apply::soft_delete::soften;
 use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::{RowError, RowLayout};
@@ -133,7 +134,8 @@ impl GroupTables {
         for id in ids.range(from..) {
             let schema = &self.all[id].schema;
             let is_one = |other: &&SchemaId| {
-                self.all[*other].schema.columns == schema.columns && self.all[*other].schema.key == schema.key
+                let other = &self.all[*other].schema;
+                other.columns == schema.columns && other.key == schema.key && other.roles == schema.roles
             };
             match ids.range(..id).find(is_one) {
                 Some(one) => self.ones.insert(*id, *one),
@@ -296,9 +298,17 @@ impl Grouper {
     }
 
     /// Adds the next transaction part. After an error, the collected group is invalid and the caller must drop it.
-    pub fn push(&mut self, part: TxnPart) -> Result<(), FoldError> {
+    pub fn push(&mut self, mut part: TxnPart) -> Result<(), FoldError> {
         debug_assert_ne!(part.is_first, self.is_inside, "parts of one transaction follow each other");
-        for change in &part.changes {
+        for change in &mut part.changes {
+            if change.images().1.is_none()
+                && let Some(table) = self.tables.get(change.table())
+            {
+                soften(change, table, part.commit_us).map_err(|reason| FoldError::BadRow {
+                    table: table.schema.name.clone(),
+                    reason,
+                })?;
+            }
             self.group.changes += 1;
             self.group.bytes += change_bytes(change);
         }

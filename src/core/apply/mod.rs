@@ -9,4 +9,5 @@ pub(crate) mod dependencies;
 pub mod group;
 pub(crate) mod net_effect;
 pub(crate) mod row_by_row;
+pub(crate) mod soft_delete;
 pub(crate) mod writer_limit;

@@ -23,6 +23,7 @@ use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::key::{KeyOrder, compare, key_of};
 use crate::core::row::layout::RowError;
 use crate::core::table::schema::{SchemaId, TableName};
+use crate::core::table::transform::ColumnRole;
 
 /// The changes cannot be folded. The stream cannot be trusted, and no part of the group may be applied.
 #[derive(Debug, Error)]
@@ -249,7 +250,10 @@ impl TableFold {
     fn insert(&mut self, key: Key, row: Row) -> Result<(), FoldError> {
         match self.change_of.get(&key) {
             None => self.begin(key, None, Some(RowState::Whole(row))),
-            Some(at) if self.changes[*at].after.is_none() => self.changes[*at].after = Some(RowState::Whole(row)),
+            // After a soft delete, which is an update, an insert revives the row.
+            Some(at) if self.changes[*at].after.is_none() || self.table.schema.column_with(ColumnRole::DeletedAt).is_some() => {
+                self.changes[*at].after = Some(RowState::Whole(row));
+            }
             Some(_) => return Err(self.out_of_order("an update or delete", "a second insert")),
         }
         Ok(())

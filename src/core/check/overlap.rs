@@ -13,7 +13,7 @@ use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job_pattern::JobPattern;
-use crate::core::scope::fan_in::{RowSubset, may_collide};
+use crate::core::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
 use crate::core::scope::matcher::{Matcher, may_map_to};
 use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
@@ -254,7 +254,8 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible:
         found.join(", "),
         "only one job per target table, unless the keys that the jobs write cannot collide",
         format!(
-            "rename the tables with `to`, or restrict the key range with `where` in both jobs. If you know that the keys never \
+            "to merge tables whose keys overlap, {ORIGIN_FIX}. \
+             Otherwise rename the tables with `to`, or restrict the key range with `where` in both jobs. If you know that the keys never \
              overlap, set merge = true in both jobs' [[tables]] entries instead; jobs with different meta schemas always need \
              that. If the other job is no longer needed, run `peer purge {}`",
             visible.reveal(&first.job, &first.job)

@@ -9,7 +9,9 @@ use crate::core::check::overlap::JobTableInfo;
 use crate::core::fault::Fault;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::table::mapping::TargetColumn;
 use crate::core::table::schema::TableSchema;
+use crate::core::table::transform::{ColumnRole, Mask};
 
 /// The source tables that a job selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +49,7 @@ pub struct TablePlan {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnPlan {
+    /// The column's name on the source, or a description of a masked or added value, such as `hash(email)`.
     pub source: String,
     pub target: String,
 }
@@ -80,10 +83,33 @@ impl TablesPlan {
 impl TablePlan {
     pub fn new(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();
-        let columns = map.map_or(&[][..], |map| &map.columns).iter().map(|mapped| ColumnPlan {
-            source: table.columns[mapped.at].name.clone(),
-            target: mapped.name.clone(),
-        });
+        let columns = map
+            .into_iter()
+            .flat_map(|map| map.target_columns())
+            .map(|column| match column {
+                TargetColumn::Replicated(mapped) => {
+                    let name = &table.columns[mapped.at].name;
+                    ColumnPlan {
+                        source: match table.transforms().mask_of(name) {
+                            None => name.clone(),
+                            Some(Mask::Null) => "NULL".into(),
+                            Some(Mask::Value(value)) => value.literal(),
+                            Some(Mask::KeepLast(count)) => format!("keep_last({name}, {count})"),
+                            Some(Mask::Hash { .. }) => format!("hash({name})"),
+                        },
+                        target: mapped.name.clone(),
+                    }
+                }
+                TargetColumn::Added { name, role, constant } => ColumnPlan {
+                    source: match (role, constant) {
+                        (ColumnRole::Origin, Some(value)) => format!("origin {}", value.literal()),
+                        (_, Some(value)) => value.literal(),
+                        (ColumnRole::DeletedAt, None) => "delete time".into(),
+                        (_, None) => "commit time".into(),
+                    },
+                    target: name.to_owned(),
+                },
+            });
         Self {
             source: table.name.to_string(),
             topic: None,

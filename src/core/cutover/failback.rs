@@ -5,6 +5,7 @@ use std::mem::swap;
 
 use crate::core::ids::JobName;
 use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
+use crate::core::scope::selection::TableRule;
 
 const SUFFIX: &str = "-back";
 
@@ -37,7 +38,5 @@ pub(crate) fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
 
 /// Whether the job replicates its tables unchanged: with the same names, all columns, and exactly the same rows.
 pub(crate) fn is_reversible(spec: &JobSpec) -> bool {
-    let mut rules = spec.selection.rules.iter();
-    spec.selection.skip.is_empty()
-        && rules.all(|rule| rule.filter.is_none() && rule.columns.is_empty() && rule.to.is_empty() && !rule.merge)
+    spec.selection.skip.is_empty() && spec.selection.rules.iter().all(TableRule::is_plain)
 }

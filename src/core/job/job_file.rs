@@ -246,6 +246,10 @@ impl JobFile {
             self.key_if("columns", &rule.columns, !rule.columns.is_empty());
             self.key_if("to", &rule.to, !rule.to.is_empty());
             self.key_if("merge", true, rule.merge);
+            let transforms = &rule.transforms;
+            self.key_if("add", &transforms.add, !transforms.add.is_empty());
+            self.key_if("mask", &transforms.mask, !transforms.mask.is_empty());
+            self.key_if("on_delete", &transforms.on_delete, !transforms.on_delete.is_apply());
         }
         for pattern in &spec.selection.excludes {
             self.item("exclude");

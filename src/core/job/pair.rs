@@ -18,7 +18,12 @@ pub(crate) fn validate(spec: &JobSpec) -> Option<Fault> {
             .rules
             .iter()
             .any(|rule| rule.filter.is_some() || !rule.columns.is_empty());
+    let is_transformed = spec.selection.rules.iter().any(|rule| !rule.transforms.is_empty());
     let (found, fix) = match &sink.reverse_job {
+        _ if sink.has_loop_guard && is_transformed => (
+            "two-way replication with `add`, `mask` or `on_delete`, whose effect cannot be reversed when a row returns to the source",
+            "replicate these tables with a separate one-way job",
+        ),
         None if sink.on_conflict == OnConflict::Newest || sink.newest_column.is_some() => (
             "`newest` without a `reverse_job`",
             "set reverse_job = \"NAME OF THE OTHER JOB\" under [sink] in both jobs",

@@ -8,6 +8,7 @@ use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::schema::change::TableChange;
 use crate::core::schema::safety::{Circumstances, row_risk};
+use crate::core::scope::mask_guard::changed_mask;
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement, key_differs};
@@ -76,7 +77,9 @@ fn has_unpredictable_rows(step: &DdlStep, ddl: &Ddl, outcome: &DdlOutcome, old: 
         plain_columns: &[],
         omitted_columns: &new.omitted_columns(),
     };
-    matches!(step, DdlStep::Swap { ghost, .. } if is_mismatched(ghost)) || row_risk(change, circumstances).is_some()
+    matches!(step, DdlStep::Swap { ghost, .. } if is_mismatched(ghost))
+        || changed_mask(old, new, &ddl.intent).is_some()
+        || row_risk(change, circumstances).is_some()
 }
 
 /// Applies one step, and returns the tables that must be copied again. A table must be copied again if the step changed its

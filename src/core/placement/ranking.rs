@@ -231,10 +231,10 @@ struct Rules {
     own: Vec<Result<Rule, String>>,
     /// The rules that relate both tasks. They apply to the pair, whichever level of the job file declares them.
     both: Vec<Rule>,
-    secret: Option<RequiredSecret>,
+    secrets: Vec<RequiredSecret>,
 }
 
-/// The secret with which a task logs in.
+/// The secret with which a task logs in, or the key of a mask.
 struct RequiredSecret {
     name: String,
     /// The addresses of the task's servers to which some peer has bound the secret. They tell apart two sites that use the same
@@ -243,21 +243,28 @@ struct RequiredSecret {
 }
 
 impl RequiredSecret {
-    fn new(spec: &JobSpec, task: Task, roster: &[Member]) -> Option<Self> {
-        let database = spec.database(task);
-        let Secret::Named(name) = &database.password else {
-            return None;
+    fn all(spec: &JobSpec, task: Task, roster: &[Member]) -> Vec<Self> {
+        let password = match &spec.database(task).password {
+            Secret::Named(name) => Some(name.as_str()),
+            Secret::Text(_) => None,
         };
+        let keys = spec.selection.mask_secrets().into_iter().filter(|_| task == Task::Source);
+        let names = password.into_iter().chain(keys);
+        names.map(|name| Self::new(name, spec, task, roster)).collect()
+    }
+
+    fn new(name: &str, spec: &JobSpec, task: Task, roster: &[Member]) -> Self {
+        let database = spec.database(task);
         let mut addresses: Vec<String> = match task {
             Task::Source => spec.source.servers().iter().map(address).collect(),
             Task::Sink => vec![address(database)],
         };
         let inventories = roster.iter().filter_map(|member| member.secrets.as_ref());
         addresses.retain(|address| inventories.clone().any(|held| held.is_bound(name, address)));
-        Some(Self {
-            name: name.clone(),
+        Self {
+            name: name.to_owned(),
             addresses,
-        })
+        }
     }
 
     /// Returns why a peer cannot log in; `None` if it holds the secret, or its secrets are unknown.
@@ -288,7 +295,7 @@ impl Rules {
             return Self {
                 own: vec![Err(reason)],
                 both: Vec::new(),
-                secret: None,
+                secrets: Vec::new(),
             };
         }
         let own: Vec<_> = spec.constraints.iter().chain(own).map(compile_or_text).collect();
@@ -309,8 +316,8 @@ impl Rules {
             .filter_map(|constraint| compile(constraint).ok())
             .filter(Rule::is_pairwise);
         let own = own.into_iter().chain(of_other.map(Ok)).collect();
-        let secret = RequiredSecret::new(spec, task, roster);
-        Self { own, both, secret }
+        let secrets = RequiredSecret::all(spec, task, roster);
+        Self { own, both, secrets }
     }
 
     /// Returns the first rule that this pair of peers violates.
@@ -445,8 +452,8 @@ fn exclusion(
         return Some(format!("{}: the other task is on {}", rule.text(), other.name));
     }
     // A running task has already logged in, so it is not interrupted while its secret is being replaced.
-    let secret = rules.secret.as_ref().filter(|_| context.running != Some(&member.id))?;
-    secret.violation(member)
+    let mut secrets = rules.secrets.iter().filter(|_| context.running != Some(&member.id));
+    secrets.find_map(|secret| secret.violation(member))
 }
 
 fn first_violation(rules: &[Result<Rule, String>], attributes: &Attributes) -> Option<String> {

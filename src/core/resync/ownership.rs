@@ -13,7 +13,7 @@ pub(crate) enum OtherWriters {
     None,
     /// Applications at the target's site, whose changes another job replicates back.
     TargetSite,
-    /// Other source tables, whose filters select other keys. Their rows stay when they leave their job.
+    /// Other source tables, whose filters select other keys or whose origin differs. Their rows stay when they leave their job.
     DisjointShards,
     /// Writers whose rows cannot be told from the job's (`merge = true`).
     Unknown,
@@ -25,7 +25,7 @@ impl OtherWriters {
     pub(crate) fn new(table: &TableSchema, others: &[bool], has_loop_guard: bool) -> Self {
         if table.is_merged() || others.contains(&true) {
             Self::Unknown
-        } else if !others.is_empty() || table.state.was_shared {
+        } else if !others.is_empty() || table.state.was_shared || table.transforms().has_origin() {
             Self::DisjointShards
         } else if has_loop_guard {
             Self::TargetSite
@@ -35,7 +35,8 @@ impl OtherWriters {
     }
 }
 
-/// The rows that a job may delete because the source does not have them. It may always overwrite a row whose key the source has.
+/// The rows of `TableSchema::owned_part` that a job may delete because the source does not have them. It may always overwrite a row whose
+/// key the source has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OwnedRows {
     All,
@@ -50,6 +51,7 @@ impl OwnedRows {
         let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
         match (writers, filter) {
             _ if table.keeps_deleted_rows() => Self::None,
+            (OtherWriters::DisjointShards, _) if table.transforms().has_origin() => Self::All,
             (OtherWriters::None, _) | (OtherWriters::TargetSite, None) => Self::All,
             (OtherWriters::TargetSite | OtherWriters::DisjointShards, Some(filter)) => {
                 target_condition(table, filter).map_or(Self::None, Self::Matching)
@@ -63,6 +65,8 @@ impl OwnedRows {
 pub(crate) struct TableOwnership {
     pub rows: OwnedRows,
     pub writers: OtherWriters,
+    /// Whether the table also holds rows of other origins, or rows that are marked as deleted.
+    is_partial: bool,
     /// The columns that only the target has.
     pub foreign_columns: Vec<String>,
     /// The indexes that only the target has.
@@ -78,6 +82,7 @@ impl TableOwnership {
         Self {
             rows: OwnedRows::new(table, writers),
             writers,
+            is_partial: table.transforms().is_partial(),
             foreign_columns: columns
                 .filter(|name| given.iter().all(|given| given.column(name).is_none()))
                 .cloned()
@@ -91,7 +96,7 @@ impl TableOwnership {
 
     /// Whether every row is the job's, so that it may discard the values of a column.
     pub(crate) fn has_all_rows(&self) -> bool {
-        self.rows == OwnedRows::All
+        self.rows == OwnedRows::All && !self.is_partial
     }
 
     /// Whether the table has no rows or writers besides the job's, so that a staging table may replace it.
@@ -113,17 +118,10 @@ pub(crate) fn assume_unknown_history(table: &mut TableSchema, may_keep_rows: boo
     table.state.was_shared |= RowSubset::from_table(table).restricts(&table.on_target().key_names());
 }
 
-/// Returns a filter as a condition on the target table; `None` if the target lacks one of its columns, or has it under another name.
+/// Returns a filter as a condition on the target table; `None` if the target lacks one of its columns, or has it renamed or masked.
 fn target_condition(table: &TableSchema, filter: &str) -> Option<String> {
     let filter = RowFilter::new(filter, table).ok()?;
-    let mapped = table.map.as_ref().map_or(&[][..], |map| &map.columns);
-    let is_unchanged = |at: usize| {
-        mapped.is_empty()
-            || mapped
-                .iter()
-                .any(|mapped| mapped.at == at && mapped.name == table.columns[at].name)
-    };
-    let has_all = filter.columns_at().all(is_unchanged);
+    let has_all = filter.columns().all(|column| table.is_unchanged(&column.name));
     has_all.then(|| filter.sql())
 }
 

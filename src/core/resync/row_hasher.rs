@@ -16,9 +16,9 @@ use crate::core::table::schema::TableSchema;
 pub(crate) struct RowHasher {
     layout: RowLayout,
     salt: u64,
-    /// `None` for a keyless table.
+    /// The source's key, without the origin; `None` for a keyless table.
     key: Option<Vec<usize>>,
-    /// The columns that the job writes. The target computes the others.
+    /// The columns that the job writes. The target computes the others, apart from the commit time, which is never compared.
     written: Vec<usize>,
     /// `written`, and the stored generated columns if the table has a key. Without one, the log does not reliably have their values.
     compared: Vec<usize>,
@@ -28,13 +28,15 @@ impl RowHasher {
     /// `table` is the result of `TableSchema::on_target`.
     pub(crate) fn new(table: &TableSchema, salt: u64) -> Self {
         let columns = |is_wanted: &dyn Fn(usize) -> bool| (0..table.columns.len()).filter(|at| is_wanted(*at)).collect();
-        let is_written = |at: usize| !table.columns[at].is_generated;
+        let is_written = |at: usize| !table.columns[at].is_generated && table.is_compared(at);
         Self {
             layout: RowLayout::new(table),
             salt,
-            key: table.key.as_ref().map(|key| key.columns.clone()),
+            key: (table.key.as_ref()).map(|key| key.columns.iter().copied().filter(|at| table.role(*at).is_none()).collect()),
             written: columns(&is_written),
-            compared: columns(&|at| is_written(at) || table.key.is_some() && table.is_stored(at)),
+            compared: columns(&|at| {
+                is_written(at) || table.key.is_some() && table.columns[at].is_generated && table.is_stored(at)
+            }),
         }
     }
 

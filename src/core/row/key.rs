@@ -9,6 +9,7 @@ use crate::core::row::change::{Key, Row};
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::value::{little_endian, signed_little_endian};
 use crate::core::table::schema::{ColumnKind, TableSchema};
+use crate::core::table::transform::ColumnRole;
 
 /// Whether a table's keys can be ordered locally or only by the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,7 +23,10 @@ pub enum KeyOrder {
 impl KeyOrder {
     /// Returns how this table's keys can be ordered. Returns `Rust` for a keyless table, which has nothing to order.
     pub fn of(table: &TableSchema) -> Self {
-        if key_kinds(table).all(is_locally_ordered) {
+        // Origins are compared as bytes. They are known to differ in any collation, and their order does not matter.
+        let origin = (0..).take_while(|at| table.role(*at) == Some(ColumnRole::Origin)).count();
+        let mut ordinals = table.key.iter().flat_map(|key| &key.columns).filter(|at| **at >= origin);
+        if ordinals.all(|at| table.columns.get(*at).is_none_or(|column| is_locally_ordered(&column.kind))) {
             Self::Rust
         } else {
             Self::Server

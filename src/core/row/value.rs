@@ -164,7 +164,7 @@ fn array<const N: usize>(raw: &[u8]) -> Result<[u8; N], ValueError> {
     raw.try_into().map_err(|_| ValueError::length(N, raw.len()))
 }
 
-pub(super) fn little_endian(raw: &[u8]) -> u64 {
+pub(crate) fn little_endian(raw: &[u8]) -> u64 {
     raw.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
@@ -172,7 +172,7 @@ fn big_endian(raw: &[u8]) -> u64 {
     raw.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-pub(super) fn signed_little_endian(raw: &[u8]) -> i64 {
+pub(crate) fn signed_little_endian(raw: &[u8]) -> i64 {
     let unused_bits = 64 - 8 * raw.len().clamp(1, 8);
     (little_endian(raw) << unused_bits).cast_signed() >> unused_bits
 }

@@ -308,7 +308,7 @@ impl ColumnDefinition {
     }
 
     /// Returns the maximum length in characters of a type that allows a prefix index.
-    pub(super) fn length(&self) -> Option<u32> {
+    pub(crate) fn length(&self) -> Option<u32> {
         match self.data_type {
             DataType::Char(length) | DataType::VarChar(length) => Some(length),
             DataType::Text(size) => Some(text_bytes_max(size) / self.character_bytes_max()),

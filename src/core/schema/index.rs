@@ -153,7 +153,7 @@ impl Index {
     }
 
     /// Whether the index can serve a foreign key on these columns.
-    pub(super) fn serves<'a>(&self, columns: impl IntoIterator<Item = &'a str>) -> bool {
+    pub(crate) fn serves<'a>(&self, columns: impl IntoIterator<Item = &'a str>) -> bool {
         let mut parts = self.parts.iter().map(KeyPart::whole_column);
         let is_next = |column| parts.next().flatten().is_some_and(|own| is_same_name(own, column));
         self.kind < IndexKind::Spatial && columns.into_iter().all(is_next)

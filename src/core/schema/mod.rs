@@ -30,6 +30,7 @@ pub mod session;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transformed;
 pub mod translate;
 
 pub use table::{StatementContext, TableDefinition};

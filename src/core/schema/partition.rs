@@ -257,7 +257,7 @@ impl Partitioning {
         cursor.separated(Cursor::name)
     }
 
-    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expression> {
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
         once(&self.method).chain(&self.submethod).map(|method| &method.expression)
     }
 

@@ -2,8 +2,8 @@
 //! keys cannot collide.
 //!
 //! Used by `selection` for the tables of one job, and for the tables of several jobs by `core::check::overlap` (before a job
-//! starts) and `mysql::sink::tables::shared` (when it starts). Keys are known not to collide in only one case: the two `where`
-//! filters restrict the same key column to disjoint numeric ranges.
+//! starts) and `mysql::sink::tables::shared` (when it starts). Keys are known not to collide in only two cases: the tables have
+//! different values in the same origin columns, or their `where` filters restrict the same key column to disjoint numeric ranges.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ use crate::core::filter::expr::{Comparison, Expr};
 use crate::core::filter::parse::parse;
 use crate::core::scope::selection::SelectedTable;
 use crate::core::table::schema::TableSchema;
+use crate::core::table::transform::{Constant, Transforms};
 
 /// The maximum number of collisions to report. Merging a thousand tables would produce half a million colliding pairs,
 /// although the operator only needs to fix one pattern.
@@ -39,6 +40,18 @@ pub struct RowSubset {
     /// Maps lowercase source column names to target column names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     renamed: BTreeMap<String, String>,
+    /// The names and values of the origin columns, in lowercase because an existing target table may ignore case.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    origin: BTreeMap<String, String>,
+}
+
+/// The advice for tables whose keys may collide.
+pub(crate) const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shard = { from = \"schema\", origin = true } }, \
+    with from = \"table\" or value = \"NAME\" if the schemas have the same name";
+
+fn origin_of(transforms: &Transforms) -> BTreeMap<String, String> {
+    let lowercase = |(name, value): (&str, &Constant)| (name.to_lowercase(), value.to_string().to_lowercase());
+    transforms.origin().map(lowercase).collect()
 }
 
 impl RowSubset {
@@ -49,6 +62,7 @@ impl RowSubset {
         Self {
             filter: rule.filter.clone(),
             renamed: renamed.collect(),
+            origin: origin_of(&rule.transforms.for_table(&chosen.name)),
         }
     }
 
@@ -62,14 +76,26 @@ impl RowSubset {
         Self {
             filter: map.filter.clone(),
             renamed: renamed.collect(),
+            origin: origin_of(&map.transforms),
         }
+    }
+
+    pub(crate) fn has_origin(&self) -> bool {
+        !self.origin.is_empty()
+    }
+
+    /// Whether origin columns keep the two tables' rows apart; `None` if neither has an origin. An origin alone defines the rows that
+    /// a table owns, so filters do not count then.
+    fn has_other_origin(&self, other: &Self) -> Option<bool> {
+        (self.has_origin() || other.has_origin())
+            .then(|| self.origin.keys().eq(other.origin.keys()) && self.origin != other.origin)
     }
 
     /// Whether rows that pass this filter can also pass `next`, the filter of a job that reads this job's target table.
     pub fn overlaps(&self, next: &Self) -> Overlap {
         let on_its_source = Self {
             filter: next.filter.clone(),
-            renamed: BTreeMap::new(),
+            ..Self::default()
         };
         if disjoint_column(self, &on_its_source).is_some() {
             Overlap::No
@@ -123,7 +149,8 @@ fn disjoint_range_column(one: &BTreeMap<String, Range>, other: &BTreeMap<String,
 /// holds the first table's key columns as lowercase target names, or is `None` if they are unknown.
 pub(crate) fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, other: &RowSubset) -> bool {
     let is_of_key = |column: String| key.is_none_or(|key| key.contains(&column));
-    !is_merged && !disjoint_column(rows, other).is_some_and(is_of_key)
+    let is_apart = rows.has_other_origin(other);
+    !is_merged && !is_apart.unwrap_or_else(|| disjoint_column(rows, other).is_some_and(is_of_key))
 }
 
 /// Returns a fault for each pair of tables that map to the same target table without `merge = true`. If the two tables'
@@ -132,7 +159,8 @@ pub(crate) fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[Strin
 /// case; preflight and the sink check that.
 pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
     let together = (0..chosen.len()).into_group_map_by(|at| chosen[*at].to.to_string());
-    let ranges: Vec<_> = chosen.iter().map(|table| RowSubset::from_selected(table).ranges()).collect();
+    let subsets: Vec<_> = chosen.iter().map(RowSubset::from_selected).collect();
+    let ranges: Vec<_> = subsets.iter().map(RowSubset::ranges).collect();
     let mut faults = Vec::new();
     let pairs = together
         .values()
@@ -141,13 +169,14 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
         let one = &chosen[first];
         let other = &chosen[second];
         let is_wanted = |table: &SelectedTable| table.rule.as_ref().is_some_and(|rule| rule.merge);
-        if is_wanted(one) && is_wanted(other) {
+        let has_other_origin = subsets[first].has_other_origin(&subsets[second]);
+        if is_wanted(one) && is_wanted(other) || has_other_origin == Some(true) {
             continue;
         }
         if faults.len() == CLASHES_MAX {
             break;
         }
-        match disjoint_range_column(&ranges[first], &ranges[second]) {
+        match disjoint_range_column(&ranges[first], &ranges[second]).filter(|_| has_other_origin.is_none()) {
             Some(column) => [first, second]
                 .map(|at| chosen[at].apart.push(column.clone()))
                 .into_iter()
@@ -157,9 +186,11 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
                 format!("table {} on the target", one.to),
                 format!("two source tables, {} and {}", one.name, other.name),
                 "one source table per target table, because the keys of different source tables could collide",
-                "rename one of the tables with `to`, exclude one of the tables with [[exclude]], or restrict the key range of \
-                 both tables with `where`. If you know that their keys never overlap, set merge = true in each table's \
-                 [[tables]] entry instead",
+                format!(
+                    "to merge tables whose keys overlap, {ORIGIN_FIX}. Otherwise rename one of the tables with `to`, exclude one of \
+                     the tables with [[exclude]], or restrict the key range of both tables with `where`. If you know that their keys \
+                     never overlap, set merge = true in each table's [[tables]] entry instead"
+                ),
             )),
         }
     }
@@ -271,6 +302,7 @@ mod tests {
         RowSubset {
             filter: Some(filter.into()),
             renamed: BTreeMap::from([("old".to_owned(), "ID".to_owned())]),
+            ..RowSubset::default()
         }
     }
 
@@ -316,7 +348,7 @@ mod tests {
     fn non_numeric_filters_give_unknown_overlap() {
         let way = |filter: &str| RowSubset {
             filter: (!filter.is_empty()).then(|| filter.to_owned()),
-            renamed: BTreeMap::new(),
+            ..RowSubset::default()
         };
         for (one, next, answer) in [
             ("site = 1", "site = 2", Overlap::No),

@@ -3,14 +3,18 @@
 //! Used by `mysql::stages::projector`, after the interleaver, which sees whole source rows. The projection removes unselected
 //! columns, rows that the filter rejects, and the operations (insert, update or delete) that the job skips. A row that starts
 //! to match the filter is inserted on the target, and a row that stops matching is deleted. A change that affects only
-//! unselected columns is dropped.
+//! unselected columns is dropped. The projection also applies masks and fills the added columns.
+
+use std::borrow::Cow;
 
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::table::mapping::RowKind;
+use crate::core::scope::masking::{ColumnMask, MaskKeys};
+use crate::core::table::mapping::{RowKind, TargetColumn, added_column};
 use crate::core::table::schema::TableSchema;
+use crate::core::table::transform::{ColumnRole, timestamp_bytes};
 
 /// A change that cannot be converted for the target. No part of its transaction may be emitted, and an operator must intervene.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,29 +41,71 @@ pub(crate) enum ProjectionError {
 pub(crate) struct Projection {
     source: RowLayout,
     target: RowLayout,
-    /// The source ordinal of each target column, in target order. `None` if all columns are replicated in their original
-    /// order.
-    columns: Option<Vec<usize>>,
+    /// `None` if all columns are replicated unchanged and in their original order.
+    columns: Option<Vec<ProjectedColumn>>,
+    allows_cascades: bool,
     filter: Option<RowFilter>,
     skip: Vec<RowKind>,
 }
 
+/// Where a target column gets its value.
+#[derive(Clone, Debug)]
+enum ProjectedColumn {
+    /// The column with this ordinal on the source.
+    Source(usize),
+    Masked(usize, ColumnMask),
+    /// Canonical bytes; `None` for NULL.
+    Constant(Option<Vec<u8>>),
+    CommitTime,
+}
+
+impl ProjectedColumn {
+    fn new(column: TargetColumn<'_>, table: &TableSchema, keys: &MaskKeys) -> Result<Self, String> {
+        Ok(match column {
+            TargetColumn::Replicated(mapped) => {
+                let name = &table.columns[mapped.at].name;
+                let Some(mask) = table.transforms().mask_of(name) else {
+                    return Ok(Self::Source(mapped.at));
+                };
+                let definition = table.definition.column(name).ok_or("a masked column has no definition")?;
+                Self::Masked(mapped.at, ColumnMask::new(mask, definition, keys)?)
+            }
+            TargetColumn::Added {
+                role: ColumnRole::CommitTime,
+                ..
+            } => Self::CommitTime,
+            TargetColumn::Added { name, constant, .. } => {
+                Self::Constant(constant.and_then(|value| added_column(name, constant).encode(&value.to_string())))
+            }
+        })
+    }
+
+    fn source(&self) -> Option<usize> {
+        match self {
+            Self::Source(at) | Self::Masked(at, _) => Some(*at),
+            Self::Constant(_) | Self::CommitTime => None,
+        }
+    }
+}
+
 impl Projection {
-    /// Returns a table's projection; `None` if its rows are replicated unchanged.
+    /// Returns a table's projection; `None` if its rows are replicated unchanged. `keys` must have the keys of the table's masks.
     ///
     /// # Errors
-    /// The filter is not valid for the table.
-    pub(crate) fn new(table: &TableSchema) -> Result<Option<Self>, String> {
+    /// The filter or a mask is not valid for the table.
+    pub(crate) fn new(table: &TableSchema, keys: &MaskKeys) -> Result<Option<Self>, String> {
         let Some(map) = &table.map else { return Ok(None) };
-        let columns: Vec<usize> = map.columns.iter().map(|mapped| mapped.at).collect();
-        let is_same = columns.is_empty() || columns.iter().copied().eq(0..table.columns.len());
+        let is_same = !map.transforms.changes_columns()
+            && (map.columns.is_empty() || map.columns.iter().map(|mapped| mapped.at).eq(0..table.columns.len()));
         if is_same && map.skip.is_empty() && map.filter.is_none() {
             return Ok(None);
         }
+        let columns = map.target_columns().map(|column| ProjectedColumn::new(column, table, keys));
         Ok(Some(Self {
             source: RowLayout::new(table),
             target: RowLayout::new(&table.on_target()),
-            columns: (!is_same).then_some(columns),
+            columns: (!is_same).then(|| columns.collect()).transpose()?,
+            allows_cascades: map.allows_cascades(),
             filter: map.filter.as_ref().map(|text| RowFilter::new(text, table)).transpose()?,
             skip: map.skip.clone(),
         }))
@@ -70,29 +116,84 @@ impl Projection {
         self.filter.as_ref()
     }
 
-    /// Converts a copied row to the target's columns. The caller has already applied the filter.
+    /// Converts a row to the target's columns. The caller has already applied the filter. `commit_us` is in microseconds since the Unix
+    /// epoch; it is `None` for a before image, whose commit time is unknown.
     ///
     /// # Errors
     /// The row does not match the table's definition.
-    pub(crate) fn row(&self, row: Row) -> Result<Row, RowError> {
-        let Some(columns) = &self.columns else {
-            return Ok(row);
-        };
-        let values = self.source.values(&row)?;
-        let chosen: Vec<Option<&[u8]>> = columns.iter().map(|at| values[*at]).collect();
-        self.target.build(&chosen)
+    pub(crate) fn row(&self, row: Row, commit_us: Option<u64>) -> Result<Row, RowError> {
+        match &self.columns {
+            Some(columns) => self.build(columns, &self.values(columns, &row)?, commit_us),
+            None => Ok(row),
+        }
     }
 
-    /// Converts a partial row image to the target's columns.
-    fn image(&self, image: PartialRow) -> Result<PartialRow, RowError> {
+    /// Returns the target's values, with NULL for the commit time.
+    fn values<'a>(&self, columns: &'a [ProjectedColumn], row: &'a Row) -> Result<Vec<Option<Cow<'a, [u8]>>>, RowError> {
+        let values = self.source.values(row)?;
+        let value = |column: &'a ProjectedColumn| match column {
+            ProjectedColumn::Source(at) => values[*at].map(Cow::Borrowed),
+            ProjectedColumn::Masked(at, mask) => mask.apply(values[*at]),
+            ProjectedColumn::Constant(bytes) => bytes.as_deref().map(Cow::Borrowed),
+            ProjectedColumn::CommitTime => None,
+        };
+        Ok(columns.iter().map(value).collect())
+    }
+
+    fn build(
+        &self,
+        columns: &[ProjectedColumn],
+        values: &[Option<Cow<'_, [u8]>>],
+        commit_us: Option<u64>,
+    ) -> Result<Row, RowError> {
+        let time = commit_us.map(timestamp_bytes);
+        let values = columns.iter().zip(values).map(|(column, value)| match column {
+            ProjectedColumn::CommitTime => time.as_ref().map(|time| &time[..]),
+            _ => value.as_deref(),
+        });
+        self.target.build(&values.collect::<Vec<_>>())
+    }
+
+    /// Converts the images of an update; `None` if it changes nothing on the target.
+    fn update(&self, before: Row, after: Row, commit_us: u64) -> Result<Option<(Row, Row)>, RowError> {
+        let Some(columns) = &self.columns else {
+            return Ok((before != after).then_some((before, after)));
+        };
+        let old = self.values(columns, &before)?;
+        let new = self.values(columns, &after)?;
+        if old == new {
+            return Ok(None);
+        }
+        Ok(Some((
+            self.build(columns, &old, None)?,
+            self.build(columns, &new, Some(commit_us))?,
+        )))
+    }
+
+    /// Converts a partial row image to the target's columns. `commit_us` is `None` for a before image.
+    fn image(&self, image: PartialRow, commit_us: Option<u64>) -> Result<PartialRow, RowError> {
         let Some(columns) = &self.columns else {
             return Ok(image);
         };
-        let is_omitted = |at: &usize| image.has(*at) && !columns.contains(at);
-        let has_more = (0..self.source.columns()).any(|at| is_omitted(&at));
-        let present = bitmap(columns.len() + 1, |at| columns.get(at).map_or(has_more, |at| image.has(*at)));
-        let row = self.row(image.row)?;
+        // A mask may give the old and the new value the same result, so the target's row may not change.
+        let is_sent = |at: usize| (columns.iter()).any(|column| matches!(column, ProjectedColumn::Source(own) if *own == at));
+        let has_more = (0..self.source.columns()).any(|at| image.has(at) && !is_sent(at));
+        let present = bitmap(columns.len() + 1, |at| match columns.get(at) {
+            Some(ProjectedColumn::Source(at) | ProjectedColumn::Masked(at, _)) => image.has(*at),
+            Some(ProjectedColumn::Constant(_)) => commit_us.is_none(),
+            Some(ProjectedColumn::CommitTime) => commit_us.is_some(),
+            None => has_more,
+        });
+        let row = self.row(image.row, commit_us)?;
         Ok(PartialRow { row, present })
+    }
+
+    /// Whether an after image has a column that the target gets.
+    fn has_replicated_column(&self, image: &PartialRow) -> bool {
+        match &self.columns {
+            Some(columns) => columns.iter().filter_map(ProjectedColumn::source).any(|at| image.has(at)),
+            None => (0..self.source.columns()).any(|at| image.has(at)),
+        }
     }
 
     /// Returns the rows of a change that the filter must evaluate; empty if there is no filter. A row built from a partial image
@@ -125,11 +226,14 @@ impl Projection {
     pub(crate) fn change(
         &self,
         change: Change,
+        commit_us: u64,
         passes: impl Fn(&Row) -> Result<bool, RowError>,
     ) -> Result<Option<Change>, ProjectionError> {
-        if matches!(change, Change::Cascade(_)) {
-            return Err(ProjectionError::Cascades);
-        }
+        let (change, is_cascade) = match change {
+            Change::Cascade(change) if self.allows_cascades => (*change, true),
+            Change::Cascade(_) => return Err(ProjectionError::Cascades),
+            change => (change, false),
+        };
         let judged = self.rows_to_filter(&change)?;
         let passing = judged.iter().map(passes).collect::<Result<Vec<bool>, RowError>>()?;
         let (old, new) = match passing[..] {
@@ -141,34 +245,39 @@ impl Projection {
             return Ok(None);
         };
         let is_skipped = |kind| self.skip.contains(&kind);
-        Ok(match change {
+        let projected = match change {
             Change::Insert { .. } if is_skipped(RowKind::Insert) => None,
             Change::Update { .. } if is_skipped(RowKind::Update) => None,
             Change::Delete { .. } if is_skipped(RowKind::Delete) => None,
             Change::Insert { table, after } => Some(Change::Insert {
                 table,
-                after: self.row(after)?,
+                after: self.row(after, Some(commit_us))?,
             }),
             Change::Delete { table, before } => Some(Change::Delete {
                 table,
-                before: self.row(before)?,
+                before: self.row(before, None)?,
             }),
             Change::Update { table, before, after } => {
-                let before = self.row(before)?;
-                let after = self.row(after)?;
-                (before != after).then_some(Change::Update { table, before, after })
+                let images = self.update(before, after, commit_us)?;
+                images.map(|(before, after)| Change::Update { table, before, after })
             }
             Change::Cascade(_) => return Err(ProjectionError::Cascades),
             Change::Partial { after: None, .. } if is_skipped(RowKind::Delete) => None,
             Change::Partial { after: Some(_), .. } if is_skipped(RowKind::Update) => None,
-            Change::Partial { table, before, after } => {
-                let after = after.map(|after| self.image(after)).transpose()?;
-                let is_nothing = |after: &PartialRow| (0..self.target.columns()).all(|at| !after.has(at));
-                let is_nothing = after.as_ref().is_some_and(is_nothing);
-                let before = self.image(before)?;
-                (!is_nothing).then_some(Change::Partial { table, before, after })
+            Change::Partial { after: Some(after), .. } if !self.has_replicated_column(&after) => None,
+            Change::Partial { table, before, after } => Some(Change::Partial {
+                table,
+                before: self.image(before, None)?,
+                after: after.map(|after| self.image(after, Some(commit_us))).transpose()?,
+            }),
+        };
+        Ok(projected.map(|change| {
+            if is_cascade {
+                Change::Cascade(Box::new(change))
+            } else {
+                change
             }
-        })
+        }))
     }
 }
 

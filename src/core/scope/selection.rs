@@ -18,6 +18,7 @@ use crate::core::scope::name_regex::NameRegex;
 use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableName;
+use crate::core::table::transform::Transforms;
 
 /// Schemas that belong to the server: never replicated.
 pub const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
@@ -59,6 +60,11 @@ impl Selection {
         which.map(matcher).try_for_each(|matcher| matcher.map(drop))
     }
 
+    /// Returns the names of the secrets that the rules' masks use, without duplicates.
+    pub(crate) fn mask_secrets(&self) -> BTreeSet<&str> {
+        self.rules.iter().flat_map(|rule| rule.transforms.secrets()).collect()
+    }
+
     /// Whether the selection has no rules, no excludes and no skipped operations.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty()
@@ -82,6 +88,8 @@ pub struct TableRule {
     /// Declares that other tables are merged into the same target table, and that their keys never overlap.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub merge: bool,
+    #[serde(flatten)]
+    pub transforms: Transforms,
 }
 
 impl TableRule {
@@ -93,7 +101,13 @@ impl TableRule {
             columns: Vec::new(),
             to: Renaming::default(),
             merge: false,
+            transforms: Transforms::default(),
         }
+    }
+
+    /// Whether the rule replicates its tables unchanged.
+    pub(crate) fn is_plain(&self) -> bool {
+        *self == Self::plain(self.which.clone())
     }
 }
 

@@ -5,9 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::schema::constraint::ForeignKey;
 use crate::core::scope::matcher::Matcher;
 use crate::core::scope::selection::{SYSTEM_SCHEMAS, SelectedTable, Selection, TableRule, choose_one, rules_of};
+use crate::core::sql::name::has_name;
 use crate::core::table::schema::TableName;
+use crate::core::table::transform::Transforms;
 
 /// The tables that a job selects, whether or not they exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,14 +31,15 @@ impl TableSelector {
         !SYSTEM_SCHEMAS.contains(&schema) && rules_of(&self.exact, &self.selection).iter().any(matches)
     }
 
-    /// Returns the target name of `parent`, for use in a foreign key of `child`. Returns `None` if that foreign key cannot
-    /// exist on the target.
-    pub fn parent_on_target(&self, child: &SelectedTable, parent: &TableName) -> Option<TableName> {
-        if !child.has_source_layout() {
+    /// Returns the target name of the parent of `key`, a foreign key of `child`. Returns `None` if that foreign key cannot exist on
+    /// the target.
+    pub fn parent_on_target(&self, child: &SelectedTable, key: &ForeignKey) -> Option<TableName> {
+        if child.to.table != child.name.table || !child.keeps_key(&key.columns) {
             return None;
         }
+        let parent = &key.parent;
         match self.choice(parent) {
-            Some(parent) => parent.mapping().renamed.is_empty().then_some(parent.to),
+            Some(parent) => parent.keeps_key(&key.parent_columns).then_some(parent.to),
             None if parent.schema == child.name.schema => Some(TableName::new(&child.to.schema, &parent.table)),
             None => (child.to == child.name).then(|| parent.clone()),
         }
@@ -49,13 +53,18 @@ pub struct RowMapping {
     columns: Vec<String>,
     renamed: BTreeMap<String, String>,
     merge: bool,
+    transforms: Transforms,
 }
 
 impl SelectedTable {
-    /// Whether the table keeps its own name and all its columns on the target, possibly in another schema.
-    pub fn has_source_layout(&self) -> bool {
-        let has_all_columns = |rule: &TableRule| rule.columns.is_empty() && rule.to.columns.is_empty();
-        self.to.table == self.name.table && self.rule.as_ref().is_none_or(has_all_columns)
+    /// Whether these columns have the same names and values on the target, and still identify the same rows.
+    fn keeps_key(&self, columns: &[String]) -> bool {
+        self.rule.as_ref().is_none_or(|rule| {
+            let is_kept = |name: &String| {
+                (rule.columns.is_empty() || has_name(&rule.columns, name)) && rule.transforms.mask_of(name).is_none()
+            };
+            rule.to.columns.is_empty() && !rule.transforms.is_partial() && columns.iter().all(is_kept)
+        })
     }
 
     pub fn mapping(&self) -> RowMapping {
@@ -64,6 +73,7 @@ impl SelectedTable {
             columns: rule.columns.clone(),
             renamed: rule.to.columns.clone(),
             merge: rule.merge,
+            transforms: rule.transforms.for_table(&self.name),
         })
     }
 }

@@ -5,11 +5,15 @@
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
+use crate::core::schema::index::{Index, IndexKind};
+use crate::core::schema::partition::Partitioning;
+use crate::core::scope::masking::{ColumnMask, MaskKeys};
 use crate::core::scope::selection::{SelectedTable, TableRule};
 use crate::core::scope::selector::TableSelector;
-use crate::core::sql::name::is_same_name;
-use crate::core::table::mapping::{MappedColumn, TableMap, definition};
+use crate::core::sql::name::{has_name, is_same_name};
+use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition};
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::transform::{ColumnRole, Mask, OnDelete, Transforms};
 
 /// Returns a table's mapping; `None` if the table is replicated unchanged.
 ///
@@ -37,21 +41,29 @@ pub(crate) fn map_without(
     let columns = columns(table, chosen, left_out, &mut faults);
     faults.extend(check_disjoint(table, &columns, chosen));
     let parents = table.definition.parents().into_iter().cloned().collect::<Vec<_>>();
+    // A table with other columns gets only the foreign keys that the target needs to repeat cascades.
     let on_target = |parent: &TableName| {
-        Some((
-            parent.clone(),
-            wanted.parent_on_target(chosen, parent).filter(|_| columns.is_empty())?,
-        ))
+        let keys = table.definition.foreign_keys.iter();
+        let keys = keys.filter(|key| key.parent == *parent && (columns.is_empty() || key.cascades()));
+        let targets: Option<Vec<TableName>> = keys.map(|key| wanted.parent_on_target(chosen, key)).collect();
+        Some((parent.clone(), targets?.pop()?))
     };
+    let mut transforms = transforms(table, chosen, &mut faults);
+    let mut skip = wanted.selection.skip.clone();
+    if transforms.on_delete == OnDelete::Skip {
+        transforms.on_delete = OnDelete::Apply;
+        skip.extend((!skip.contains(&RowKind::Delete)).then_some(RowKind::Delete));
+    }
     let map = TableMap {
         parents: parents.iter().filter_map(on_target).collect(),
         to: chosen.to.clone(),
         columns,
         filter: chosen.rule.as_ref().and_then(|rule| rule.filter.clone()),
-        skip: wanted.selection.skip.clone(),
+        skip,
         merge: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         left_out: left_out.to_vec(),
         plain_columns: plain_columns(table, chosen),
+        transforms,
     };
     let is_as_it_is = map.to == table.name
         && map.columns.is_empty()
@@ -65,6 +77,7 @@ pub(crate) fn map_without(
     }
     if faults.is_empty() {
         faults.extend(validate(table, &map));
+        faults.extend(validate_transforms(table, &map));
     }
     if faults.is_empty() { Ok(Some(map)) } else { Err(faults) }
 }
@@ -81,10 +94,11 @@ pub(crate) fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out:
     Ok(table)
 }
 
-/// Returns the target's columns; empty if the target has all of the source's columns, because the rule neither lists nor renames
-/// columns and `left_out` is empty.
+/// Returns the replicated columns; empty if the rule neither lists, renames nor transforms columns and `left_out` is empty.
 fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Fault>) -> Vec<MappedColumn> {
-    let is_said = |rule: &&TableRule| !rule.columns.is_empty() || !rule.to.columns.is_empty() || !left_out.is_empty();
+    let is_said = |rule: &&TableRule| {
+        !rule.columns.is_empty() || !rule.to.columns.is_empty() || rule.transforms.changes_columns() || !left_out.is_empty()
+    };
     let Some(rule) = chosen.rule.as_ref().filter(is_said) else {
         return Vec::new();
     };
@@ -132,12 +146,111 @@ fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], fau
 }
 
 /// Returns the rule's `plain_columns` that exist in the table. Missing ones are ignored, because a rule can cover many tables and
-/// columns can be dropped.
+/// columns can be dropped. A masked generated column is plain too, because the target would otherwise compute its real value.
 fn plain_columns(table: &TableSchema, chosen: &SelectedTable) -> Vec<String> {
     let named = chosen.rule.iter().flat_map(|rule| &rule.to.plain_columns);
-    named
+    let masked = chosen.rule.iter().flat_map(|rule| rule.transforms.mask.keys());
+    let masked = masked.filter(|name| ordinal(table, name).is_some_and(|at| table.columns[at].is_generated));
+    (named.chain(masked))
         .filter_map(|name| Some(table.columns[ordinal(table, name)?].name.clone()))
         .collect()
+}
+
+/// Returns the rule's transforms for this table, with the table's spelling of the masked columns. A masked column that is missing is
+/// always a fault, because it may have been renamed.
+fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Fault>) -> Transforms {
+    let Some(rule) = &chosen.rule else {
+        return Transforms::default();
+    };
+    let mut transforms = rule.transforms.for_table(&table.name);
+    for (name, mask) in std::mem::take(&mut transforms.mask) {
+        let found = match ordinal(table, &name) {
+            None => format!("a mask for `{name}`, but no such column"),
+            Some(at) if transforms.mask.insert(table.columns[at].name.clone(), mask).is_some() => {
+                format!("two masks for `{name}`")
+            }
+            Some(_) => continue,
+        };
+        faults.push(transform_fault(table, found, &column_names(table)));
+    }
+    transforms
+}
+
+/// Returns a fault for each mask or added column that does not fit the table.
+fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let is_sent = |name: &str| {
+        map.columns
+            .iter()
+            .any(|mapped| is_same_name(&table.columns[mapped.at].name, name))
+    };
+    let masked = (table.definition.columns.iter()).filter_map(|column| Some((column, map.transforms.mask_of(&column.name)?)));
+    for (column, mask) in masked {
+        let name = &column.name;
+        let mut refuse = |found: String, expected| faults.push(transform_fault(table, found, expected));
+        let mut derived = table.definition.derived_columns(name).into_iter();
+        if let Some(other) = derived.find(|other| is_sent(other) && map.transforms.mask_of(other).is_none()) {
+            let found = format!("column `{other}`, which is computed from the masked column `{name}`");
+            refuse(found, "a mask for that column too, or a `columns` list without it");
+        }
+        if !is_sent(name) {
+            continue;
+        }
+        if let Err(expected) = ColumnMask::new(mask, column, &MaskKeys::default()) {
+            let null = if column.is_nullable { "" } else { " NOT NULL" };
+            refuse(
+                format!("a mask that does not fit `{name}` {}{null}", column.type_sql()),
+                expected,
+            );
+        }
+        let has_it = |index: &&Index| index.columns().any(|own| own == name);
+        let unique = (table.definition.indexes.iter()).find(|index| index.is_unique() && has_it(index));
+        let is_primary = |index: &Index| index.kind == IndexKind::Primary && has_it(&index);
+        let mut partitioning = table.definition.partitioning.iter().flat_map(Partitioning::expressions);
+        if has_name(&table.key_names(), name) || table.definition.indexes.iter().any(is_primary) {
+            let found = format!("a mask for `{name}`, which is part of the key");
+            refuse(
+                found,
+                "an unmasked key, because key values travel with the progress of a copy",
+            );
+        } else if let (Some(index), Mask::Value(_) | Mask::KeepLast(_)) = (unique, mask) {
+            let found = format!(
+                "a mask that gives `{name}` duplicate values in the unique key `{}`",
+                index.name
+            );
+            refuse(found, "`hash` or \"null\" for a column of a unique key");
+        } else if partitioning.any(|expression| expression.columns().any(|own| is_same_name(own, name))) {
+            let found = format!("a mask for `{name}`, by which the table is partitioned");
+            refuse(found, "unmasked partitioning columns");
+        }
+    }
+    let mut names: Vec<&str> = map.columns.iter().map(|mapped| mapped.name.as_str()).collect();
+    for (name, role, _) in map.transforms.added_columns() {
+        if names.iter().any(|other| is_same_name(other, name)) {
+            let found = format!("an added column `{name}`, but the table already has a column with that name");
+            faults.push(transform_fault(table, found, "a name that only the target has"));
+        }
+        if role == ColumnRole::CommitTime && table.key.is_none() {
+            let found = format!("the commit time in `{name}`, but the table has no key");
+            faults.push(transform_fault(
+                table,
+                found,
+                "a key, because a row is otherwise found by all its values",
+            ));
+        }
+        names.push(name);
+    }
+    faults
+}
+
+fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
+    Fault::new(
+        ErrorCode::InvalidTransform,
+        format!("columns of table {}", table.name),
+        found,
+        expected,
+        "correct `add`, `mask` or `on_delete` in the table's [[tables]] entry",
+    )
 }
 
 /// Validates the mapping. Returns a fault for each of these: an omitted key column, an invalid filter, and a selected column

@@ -5,10 +5,12 @@
 //! converts rows to that form before they are sent.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::row::change::Key;
 use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::safety::unportable_columns;
 use crate::core::schema::server::ServerVersion;
@@ -16,12 +18,13 @@ use crate::core::schema::{TableDefinition, Unsupported};
 use crate::core::sql::name::{has_name, is_same_name};
 use crate::core::stable_hash::hash64;
 use crate::core::table::reshape;
-use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::core::table::transform::{ADDED_TEXT_CHARS, ColumnRole, Constant, Mask, OnDelete, Transforms};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableMap {
     pub to: TableName,
-    /// The columns on the target, in order. Empty if all columns are replicated unchanged.
+    /// The replicated columns, in the target's order. Empty if all columns are replicated unchanged and none is added.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<MappedColumn>,
     /// The SQL condition that selects the replicated rows; `None` for all rows.
@@ -42,6 +45,9 @@ pub struct TableMap {
     /// other parent are omitted on the target.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<(TableName, TableName)>,
+    /// The result of `Transforms::for_table`. Skipped deletes are in `skip`.
+    #[serde(default, skip_serializing_if = "Transforms::is_empty")]
+    pub transforms: Transforms,
 }
 
 /// A kind of row change, as it would reach the target.
@@ -61,14 +67,54 @@ pub struct MappedColumn {
     pub name: String,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TargetColumn<'a> {
+    Replicated(&'a MappedColumn),
+    Added {
+        name: &'a str,
+        role: ColumnRole,
+        /// `None` for a time.
+        constant: Option<&'a Constant>,
+    },
+}
+
 impl TableMap {
+    /// Returns the mapping that replicates a table unchanged under this name.
+    pub(crate) fn plain(to: TableName) -> Self {
+        Self {
+            to,
+            columns: Vec::new(),
+            filter: None,
+            skip: Vec::new(),
+            merge: false,
+            left_out: Vec::new(),
+            plain_columns: Vec::new(),
+            parents: Vec::new(),
+            transforms: Transforms::default(),
+        }
+    }
+
+    /// Returns the target's columns in order. Call it only if `columns` is not empty.
+    pub(crate) fn target_columns(&self) -> impl Iterator<Item = TargetColumn<'_>> {
+        let added = |(name, role, constant)| TargetColumn::Added { name, role, constant };
+        let origin = self.transforms.origin().count();
+        (self.transforms.added_columns().take(origin).map(added))
+            .chain(self.columns.iter().map(TargetColumn::Replicated))
+            .chain(self.transforms.added_columns().skip(origin).map(added))
+    }
+
     pub fn parent(&self, source: &TableName) -> Option<&TableName> {
         self.parents.iter().find(|(name, _)| name == source).map(|(_, target)| target)
     }
 
     /// Whether the target's table holds exactly the rows of the source's.
     pub fn has_all_rows(&self) -> bool {
-        self.filter.is_none() && self.skip.is_empty() && !self.merge
+        self.filter.is_none() && self.skip.is_empty() && !self.merge && !self.transforms.is_partial()
+    }
+
+    /// Whether a foreign key's cascade changes the same rows on the target as on the source, provided that the key exists there.
+    pub(crate) fn allows_cascades(&self) -> bool {
+        self.has_all_rows() && self.transforms.allows_cascades()
     }
 }
 
@@ -78,7 +124,81 @@ impl TableSchema {
         self.map.as_ref().map_or(&self.name, |map| &map.to)
     }
 
-    /// Whether the target keeps rows that the source deletes.
+    pub(crate) fn transforms(&self) -> &Transforms {
+        static NONE: Transforms = Transforms {
+            add: BTreeMap::new(),
+            mask: BTreeMap::new(),
+            on_delete: OnDelete::Apply,
+        };
+        self.map.as_ref().map_or(&NONE, |map| &map.transforms)
+    }
+
+    /// Returns the role of a target table's column; `None` if it holds the source's values.
+    pub(crate) fn role(&self, at: usize) -> Option<ColumnRole> {
+        self.roles.get(at).copied().flatten()
+    }
+
+    /// Returns the ordinal of a target table's first column with this role.
+    pub(crate) fn column_with(&self, role: ColumnRole) -> Option<usize> {
+        self.roles.iter().position(|own| *own == Some(role))
+    }
+
+    /// Whether a column of a target table must have the same value as in the source's projected row.
+    pub(crate) fn is_compared(&self, at: usize) -> bool {
+        self.role(at) != Some(ColumnRole::CommitTime)
+    }
+
+    /// Whether the target gets this source column, with or without a mask.
+    pub(crate) fn is_replicated(&self, column: &str) -> bool {
+        let mapped = self.map.as_ref().map_or(&[][..], |map| &map.columns);
+        mapped.is_empty() || mapped.iter().any(|own| is_same_name(&self.columns[own.at].name, column))
+    }
+
+    /// Whether the target has this source column with the same name and values.
+    pub(crate) fn is_unchanged(&self, column: &str) -> bool {
+        let mapped = self.map.as_ref().map_or(&[][..], |map| &map.columns);
+        let is_it = |own: &MappedColumn| is_same_name(&own.name, column) && self.columns[own.at].name == own.name;
+        mapped.is_empty() || mapped.iter().any(is_it) && self.transforms().mask_of(column).is_none()
+    }
+
+    /// Whether both definitions put the table's rows into the same target table, under the same origin.
+    pub(crate) fn has_same_destination(&self, other: &Self) -> bool {
+        self.target_name() == other.target_name() && self.transforms().origin().eq(other.transforms().origin())
+    }
+
+    /// Returns the target table as seen by comparisons with this source table. Its filter selects the rows of this origin that are not
+    /// marked as deleted and match `filter`, and its key is the source's, without the origin.
+    pub(crate) fn owned_part(&self, filter: Option<&str>) -> Self {
+        let mut table = self.on_target().into_owned();
+        let conditions = (self.transforms().part_filter().into_iter()).chain(filter.map(|filter| format!("({filter})")));
+        table.map = conditions.reduce(|one, other| format!("{one} AND {other}")).map(|filter| {
+            Box::new(TableMap {
+                filter: Some(filter),
+                ..TableMap::plain(self.target_name().clone())
+            })
+        });
+        let origin = self.transforms().origin().count();
+        if let Some(key) = table.key.as_mut().filter(|_| origin > 0) {
+            key.columns.drain(..origin);
+            let indexes = Arc::make_mut(&mut table.definition).indexes.iter_mut();
+            for index in indexes.filter(|index| index.name == key.index) {
+                index.parts.drain(..origin);
+            }
+        }
+        table
+    }
+
+    /// Returns those keys of the target table that have this table's origin, as keys of the source.
+    pub(crate) fn source_keys(&self, keys: &[Key]) -> Vec<Key> {
+        let origin = self.transforms().origin();
+        let origin: Vec<Vec<u8>> = origin
+            .filter_map(|(name, value)| added_column(name, Some(value)).encode(&value.to_string()))
+            .collect();
+        let stripped = keys.iter().filter_map(|key| key.0.strip_prefix(&origin[..]));
+        stripped.map(|values| Key(values.to_vec())).collect()
+    }
+
+    /// Whether the target keeps rows that the source deletes, without marking them.
     pub fn is_archive(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
     }
@@ -96,7 +216,8 @@ impl TableSchema {
     /// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
     pub fn server_sorted_columns(&self) -> impl Iterator<Item = &Column> {
         use ColumnKind as K;
-        let columns = self.key.iter().flat_map(|key| &key.columns).map(|at| &self.columns[*at]);
+        let ordinals = self.key.iter().flat_map(|key| &key.columns);
+        let columns = ordinals.filter(|at| self.role(**at).is_none()).map(|at| &self.columns[*at]);
         columns.filter(|column| {
             let is_number = matches!(
                 column.kind,
@@ -192,14 +313,42 @@ impl TableSchema {
             cascade.parent = map.parent(&cascade.parent).unwrap_or(&cascade.parent).clone();
         }
         if !map.columns.is_empty() {
-            let column = |mapped: &MappedColumn| Column {
-                name: mapped.name.clone(),
-                ..table.columns[mapped.at].clone()
-            };
-            table.columns = map.columns.iter().map(column).collect();
-            table.key = self.key.as_ref().map(|key| moved_key(key, &map.columns));
+            table.map_columns(map);
         }
         Cow::Owned(table)
+    }
+
+    /// Replaces the source's columns and key with the target's. The definition is already the target's.
+    fn map_columns(&mut self, map: &TableMap) {
+        let defined = Column::all(&self.definition);
+        let mut columns = Vec::new();
+        let mut roles = Vec::new();
+        for (at, column) in map.target_columns().enumerate() {
+            let (source, role) = match column {
+                TargetColumn::Added { role, .. } => (None, Some(role)),
+                TargetColumn::Replicated(mapped) if map.transforms.mask.contains_key(&self.columns[mapped.at].name) => {
+                    (None, Some(ColumnRole::Masked))
+                }
+                TargetColumn::Replicated(mapped) => (Some(mapped), None),
+            };
+            let source = source.map(|mapped| Column {
+                name: mapped.name.clone(),
+                ..self.columns[mapped.at].clone()
+            });
+            columns.extend(source.or_else(|| defined.get(at).cloned()));
+            roles.push(role);
+        }
+        self.columns = columns;
+        if let Some(key) = &mut self.key {
+            let origin = map.transforms.origin().count();
+            let place = |old: &usize| Some(origin + map.columns.iter().position(|mapped| mapped.at == *old)?);
+            key.columns = (0..origin).chain(key.columns.iter().filter_map(place)).collect();
+        }
+        if map.transforms.changes_columns() {
+            self.roles = roles;
+            let unique_keys = self.definition.indexes.iter().filter(|index| index.is_unique()).count();
+            self.has_secondary_unique = unique_keys > usize::from(self.key.is_some());
+        }
     }
 
     /// Returns the names of the table's key columns in lower case; empty for a keyless table.
@@ -228,12 +377,12 @@ fn sibling(live: &TableName, suffix: &str) -> TableName {
     TableName::new(&live.schema, format!("_{prefix}_peer{hash:08x}_{suffix}"))
 }
 
-/// Returns the key with the target's column ordinals.
-fn moved_key(key: &RowKey, columns: &[MappedColumn]) -> RowKey {
-    let place = |old: &usize| columns.iter().position(|mapped| mapped.at == *old);
-    RowKey {
-        index: key.index.clone(),
-        columns: key.columns.iter().filter_map(place).collect(),
+/// Returns the definition of an added column. `constant` is `None` for a time.
+pub(crate) fn added_column(name: &str, constant: Option<&Constant>) -> ColumnDefinition {
+    match constant {
+        Some(Constant::Integer(_)) => ColumnDefinition::integer(name),
+        Some(Constant::Text(_)) => ColumnDefinition::text(name, ADDED_TEXT_CHARS, "utf8mb4"),
+        None => ColumnDefinition::timestamp(name),
     }
 }
 
@@ -248,6 +397,9 @@ pub(crate) fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<
     definition.make_plain(&map.plain_columns);
     definition.map_parents(|parent| map.parent(parent).cloned());
     definition.rename_constraints(&table.name.table, &map.to.table);
+    for (name, mask) in &map.transforms.mask {
+        definition.mask_column(name, matches!(mask, Mask::Hash { .. }));
+    }
     if !map.columns.is_empty() {
         let pairs = map
             .columns
@@ -255,5 +407,13 @@ pub(crate) fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<
             .map(|mapped| (table.columns[mapped.at].name.as_str(), mapped.name.as_str()));
         definition.select_columns(&pairs.collect::<Vec<_>>())?;
     }
+    if map.transforms.deleted_at().is_some() {
+        definition.relax_unique_keys();
+    }
+    let mut added = (map.transforms.added_columns()).map(|(name, _, constant)| added_column(name, constant));
+    if map.transforms.has_origin() {
+        definition.add_origin(added.by_ref().take(map.transforms.origin().count()).collect());
+    }
+    definition.columns.extend(added);
     Ok(definition)
 }

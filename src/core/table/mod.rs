@@ -6,3 +6,4 @@ pub(crate) mod recomputation;
 pub(crate) mod reshape;
 pub mod schema;
 pub(crate) mod shards;
+pub mod transform;

@@ -16,6 +16,7 @@ use crate::core::schema::data_type::{DataType, Sign};
 use crate::core::schema::literal::Literal;
 pub use crate::core::sql::name::TableName;
 use crate::core::table::mapping::TableMap;
+use crate::core::table::transform::ColumnRole;
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -53,6 +54,12 @@ pub struct TableSchema {
     /// How the table is mapped to the target; `None` if it is replicated unchanged. Omitted from the stored text if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<Box<TableMap>>,
+    /// Identifies the keys with which the target's values were hashed (`MaskKeys::fingerprint`); `None` without a hash mask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mask_fingerprint: Option<String>,
+    /// The role of each column by ordinal. Empty except in the result of `on_target` for a transformed table.
+    #[serde(skip)]
+    pub roles: Vec<Option<ColumnRole>>,
     /// What the sink knows about the target table. This state is preserved across schema changes.
     #[serde(default)]
     pub state: TableState,
@@ -131,6 +138,8 @@ impl TableSchema {
             schema_collation: None,
             definition: Arc::default(),
             map: None,
+            mask_fingerprint: None,
+            roles: Vec::new(),
             state: TableState::default(),
         }
     }

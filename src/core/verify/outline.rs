@@ -11,6 +11,7 @@ use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
 use crate::core::table::mapping;
 use crate::core::table::schema::TableSchema;
+use crate::core::table::transform::ColumnRole;
 
 /// A table as a server has it now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +84,10 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
     found
         .notes
         .extend(computed.map(|column| format!("not compared: the values of the virtual column `{}`", column.name)));
+    let times = (table.transforms().added_columns()).filter(|(_, role, _)| *role == ColumnRole::CommitTime);
+    found
+        .notes
+        .extend(times.map(|(name, ..)| format!("not compared: the commit time in column `{name}`")));
     if source.omits_zero_fractions() != target.omits_zero_fractions() {
         let documents = mapped.columns.iter().filter(|column| column.data_type == DataType::Json);
         let note =
@@ -137,7 +142,7 @@ pub(crate) fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> V
 
 /// Whether the target still stores and accepts exactly the source's rows, or the difference is not certain.
 fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
-    let is_merged = table.map.as_ref().is_some_and(|map| map.merge);
+    let is_merged = table.is_merged() || table.transforms().has_origin();
     match (difference.kind, difference.part) {
         (Discrepancy::Undecided, _)
         | (_, TablePart::Partitioning)

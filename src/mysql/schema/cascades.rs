@@ -11,8 +11,8 @@ use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
 /// Returns an `Unsuitable` for each foreign key of `children` whose cascades the target cannot repeat, which matters only if the
-/// source does not log them. The target can repeat a cascade only if both the child table and the parent table are replicated
-/// unchanged. `is_chosen` reports whether the job selects a table.
+/// source does not log them. The target can repeat a cascade only if it has all rows of both tables, and the foreign
+/// key's columns unchanged. `is_chosen` reports whether the job selects a table.
 pub(crate) fn unsupported<'a>(
     children: impl IntoIterator<Item = &'a TableSchema>,
     tables: &[TableSchema],
@@ -39,19 +39,25 @@ pub(crate) fn unsupported_reason(
     if is_helper_table(&cascade.parent.table) && !is_chosen(&cascade.parent) {
         return None;
     }
-    let is_whole = |map: &TableMap| map.has_all_rows() && map.columns.is_empty();
+    let has_all_rows = |table: &TableSchema| table.map.as_deref().is_none_or(TableMap::allows_cascades);
+    // An index that also covers an omitted column does not exist on the target.
+    let has_referenced_columns = |parent: &TableSchema| {
+        let has_index = |table: &TableSchema| {
+            let mut indexes = table.definition.indexes.iter();
+            indexes.any(|index| index.serves(cascade.columns.iter().map(String::as_str)))
+        };
+        cascade.columns.iter().all(|name| parent.is_unchanged(name))
+            && (parent.map.is_none() || has_index(&parent.on_target()) || !has_index(parent))
+    };
     let parent = tables.iter().find(|table| table.name == cascade.parent);
     match parent {
-        Some(parent) if !parent.map.as_deref().is_none_or(is_whole) => {
-            Some(format!("the job does not replicate {} unchanged", parent.name))
-        }
+        Some(parent) if !has_all_rows(parent) || !has_referenced_columns(parent) => Some(format!(
+            "the job does not replicate the rows and the key of {} unchanged",
+            parent.name
+        )),
         None if !is_chosen(&cascade.parent) => Some(format!("{} is not in the job", cascade.parent)),
-        _ if child
-            .map
-            .as_deref()
-            .is_some_and(|map| !is_whole(map) || map.parent(&cascade.parent).is_none()) =>
-        {
-            Some("the job does not replicate the table unchanged".into())
+        _ if !has_all_rows(child) || child.map.as_ref().is_some_and(|map| map.parent(&cascade.parent).is_none()) => {
+            Some("the job does not replicate the table's rows and that key unchanged".into())
         }
         Some(_) | None => None,
     }
@@ -66,11 +72,12 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
         )
         .into(),
         expected:
-            "one of the following: both tables replicated with all rows, columns and operations, so that the target performs the \
+            "one of the following: both tables replicated with all rows and operations and the key's columns, so that the target performs the \
              cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes"
                 .into(),
         fix: format!(
-            "add {} to the job and remove `where`, `columns`, `to.columns`, `merge` and `filter.skip` from both tables; or \
+            "add {} to the job and remove `where`, `to.columns`, `merge`, `on_delete`, `filter.skip`, origin and commit time \
+             columns from both tables, and neither omit nor mask the key's columns; or \
              exclude {}; or run MySQL 9.6 or later without innodb_native_foreign_keys",
             cascade.parent, child.name
         ),

@@ -25,6 +25,7 @@ use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
+use crate::mysql::source::chunks::chunk_reader::filter_sql;
 
 /// Maximum number of sessions that create tables at once. Most of the time of a CREATE TABLE is spent waiting for the disk.
 const CREATING_SESSIONS: usize = 4;
@@ -165,7 +166,7 @@ impl<'a> TableManager<'a> {
         for (at, table) in tables.iter().enumerate() {
             let mut table = table.clone();
             table.choose_plain_columns(server);
-            let is_own = !table.is_merged() && !shared.contains(&names[at]);
+            let is_own = !table.is_merged() && !table.transforms().has_origin() && !shared.contains(&names[at]);
             let is_simple = table.state.plain_columns.is_empty() && create::require_features(&table.on_target(), server).is_ok();
             if is_own && is_simple && !existing.contains_key(&names[at]) {
                 missing.push((at, table.on_target().into_owned()));
@@ -213,13 +214,17 @@ impl<'a> TableManager<'a> {
         shared::check(source, &others)?;
         // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
         let known = &progress.get().tables;
-        let has_other_rows = source.is_merged() || others.iter().any(|other| other.may_have_rows(known));
+        let has_origin = source.transforms().has_origin();
+        let has_other_rows = has_origin || source.is_merged() || others.iter().any(|other| other.may_have_rows(known));
         let content = if is_copied && !has_other_rows {
             Content::Empty
         } else {
             Content::Any
         };
         let existing = match self.tables.existing_table() {
+            // The rows with the table's origin are the job's, and no others are.
+            _ if has_origin && is_copied && has_own_rows(&mut *owner.control().await?, source).await? => ExistingTable::Sync,
+            _ if has_origin => ExistingTable::Empty,
             existing if content == Content::Empty => existing,
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
             _ => ExistingTable::Empty,
@@ -300,7 +305,8 @@ impl<'a> TableManager<'a> {
             return Err(shared::reset_refused(progress.table(id)?));
         }
         // Readers may be using a table whose copy has ended.
-        if writers != OtherWriters::None || progress.table(id)?.keeps_deleted_rows() || progress.get().copy[at].is_done {
+        let keeps_rows = progress.table(id)?.keeps_deleted_rows() || progress.table(id)?.transforms().is_partial();
+        if writers != OtherWriters::None || keeps_rows || progress.get().copy[at].is_done {
             row.old_rows = ExistingRowsAction::Compared;
         }
         let is_compared = row.is_compared();
@@ -319,6 +325,29 @@ impl<'a> TableManager<'a> {
         self.committer.rollback().await?;
         outcome
     }
+}
+
+/// Whether the target table exists, and has rows with the origin of `source`.
+async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result<bool, Error> {
+    let part = source.owned_part(None);
+    let Some(found) = inspect::definition(session, &part.name).await? else {
+        return Ok(false);
+    };
+    // An unsuitable table is reported when it is checked.
+    if source
+        .transforms()
+        .added_columns()
+        .any(|(name, ..)| found.column(name).is_none())
+    {
+        return Ok(false);
+    }
+    session
+        .exists(format!(
+            "SELECT 1 FROM {} WHERE {} LIMIT 1",
+            quote::table(&part.name),
+            filter_sql(&part)?
+        ))
+        .await
 }
 
 /// Takes tables from `missing` by the shared index `next`, and returns the numbers of those that were created.

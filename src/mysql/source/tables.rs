@@ -184,6 +184,7 @@ pub(crate) async fn definitions_of(
             Err(faults) => all.0.extend(faults),
         }
     }
+    credentials::record_mask_keys(&spec.source.endpoint, &mut tables)?;
     Ok(all.or(tables))
 }
 

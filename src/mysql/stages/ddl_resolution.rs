@@ -13,11 +13,13 @@ use crate::core::schema::collation::SqlCollation;
 use crate::core::schema::cursor::Cursor;
 use crate::core::schema::index::{IndexOrigin, PRIMARY};
 use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
+use crate::core::scope::mask_guard;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep};
 use crate::core::table::reshape;
 use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::schema::{defaults, inspect, labels};
 use crate::mysql::session::Session;
@@ -46,8 +48,13 @@ impl<'a> DdlResolver<'a> {
     /// Sets `ddl.resolution` and `ddl.intent`, and completes the steps.
     ///
     /// # Errors
-    /// The source cannot be asked, or the new definition does not match the job's rules.
+    /// The source cannot be asked, the new definition does not match the job's rules, or it could reveal masked values.
     pub(crate) async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
+        self.define(ddl).await?;
+        mask_guard::check_ddl(ddl, self.tables, &self.spec.scope().selector()).map_err(Error::refused)
+    }
+
+    async fn define(&self, ddl: &mut Ddl) -> Result<(), Error> {
         ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await?;
         ddl.resolution = Some(DdlResolution::Known(None));
         if let Some(DdlStep::Swap { table, ghost }) = ddl.steps.last()
@@ -221,6 +228,14 @@ impl<'a> DdlResolver<'a> {
     }
 
     fn finish(&self, ddl: &mut Ddl, mut table: TableSchema) -> Result<(), Error> {
+        table.mask_fingerprint = match (
+            self.known(&table.name),
+            with_map(table.clone(), &self.spec.scope().selector(), &[]),
+        ) {
+            (Some(before), _) => before.mask_fingerprint.clone(),
+            (None, Ok(new)) => credentials::mask_keys(&self.spec.source.endpoint, new.transforms().secrets())?.fingerprint(&new),
+            (None, Err(_)) => None,
+        };
         // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.
         if !self.spec.sink.executes_ddl() {
             table.cascades.clear();

@@ -27,7 +27,8 @@ impl ImageMinimizer {
     /// `SchemaId` n is element n of `tables`.
     pub fn new(tables: &[TableSchema], wanted: watch::Receiver<MinimalTables>) -> Self {
         let cut = |(at, table): (usize, &TableSchema)| {
-            let images = MinimalImages::new(table)?;
+            let images =
+                MinimalImages::new(&table.on_target()).filter(|_| table.map.is_none() || table.transforms().changes_columns())?;
             Some((schema_id(at), (images, table.name.to_string())))
         };
         Self {

@@ -344,6 +344,8 @@ impl InterleaveStage {
 
     /// Advances the copy as far as is currently possible.
     fn advance(&mut self, items: &mut Vec<Item>) -> Result<(), Error> {
+        // The new scope may mask columns that the current one sends.
+        let awaits_scope = self.awaits_lookup && self.may_change_scope();
         let InterleaveArgs {
             interleaver,
             tasks,
@@ -363,7 +365,7 @@ impl InterleaveStage {
         let is_early = copy_from
             .as_ref()
             .is_some_and(|from| !is_at_or_after(interleaver.position(), from));
-        if is_early || *copy_held.borrow() || held.is_full() {
+        if is_early || awaits_scope || *copy_held.borrow() || held.is_full() {
             return Ok(());
         }
         tasks.start(interleaver);

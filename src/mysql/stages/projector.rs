@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 
+use crate::core::fault::Fault;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::RowError;
@@ -16,11 +17,13 @@ use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::recomputation::is_computable;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::RESYNC;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::mysql::source::chunks::generated_values::fill;
 use crate::mysql::stages::source_start::schema_id;
+use crate::mysql::unix_us;
 
 #[derive(Debug)]
 pub struct Projector {
@@ -35,15 +38,24 @@ pub struct Projector {
 struct Mapped {
     name: String,
     projection: Projection,
+    /// Set if this peer's mask keys are not the target's. No row may then be sent, but a resynchronization may still begin.
+    wrong_key: Option<Fault>,
+}
+
+impl Mapped {
+    fn require_key(&self) -> Result<(), Error> {
+        self.wrong_key.clone().map_or(Ok(()), |fault| Err(Error::refused(fault)))
+    }
 }
 
 impl Projector {
     /// `SchemaId` n is element n of `tables`; `source` evaluates the filters that cannot be evaluated locally.
     ///
     /// # Errors
-    /// A filter does not match its table, because it was built for a different one.
+    /// The key of a mask is missing, or a filter does not match its table because it was built for a different one.
     pub fn new(source: DatabaseSpec, tables: &[TableSchema]) -> Result<Self, Error> {
         let (mut mapped, mut computed) = (HashMap::new(), HashMap::new());
+        let keys = credentials::mask_keys(&source, tables.iter().flat_map(|table| table.transforms().secrets()))?;
         for (at, table) in tables.iter().enumerate() {
             let is_wanted = |at: &usize| is_computable(table, *at) && !table.omitted_columns().contains(&table.columns[*at].name);
             let wanted: Vec<usize> = (0..table.columns.len()).filter(is_wanted).collect();
@@ -51,9 +63,17 @@ impl Projector {
                 computed.insert(schema_id(at), (table.clone(), wanted));
             }
             let name = table.name.to_string();
-            let projection = Projection::new(table).map_err(|reason| Error::bad_row(&name, reason))?;
+            let projection = Projection::new(table, &keys).map_err(|reason| Error::bad_row(&name, reason))?;
             if let Some(projection) = projection {
-                mapped.insert(schema_id(at), Mapped { name, projection });
+                let wrong_key = keys.require_same(table).err();
+                mapped.insert(
+                    schema_id(at),
+                    Mapped {
+                        name,
+                        projection,
+                        wrong_key,
+                    },
+                );
             }
         }
         Ok(Self {
@@ -108,7 +128,10 @@ impl Projector {
             let place = places.next();
             let projected = match self.tables.get(&id) {
                 Some(table) => {
-                    let projected = table.projection.change(change, |row| self.passes(id, table, row));
+                    table.require_key()?;
+                    let projected = table
+                        .projection
+                        .change(change, part.commit_us, |row| self.passes(id, table, row));
                     projected.map_err(|error| projection_error(table, error, &part.gtid))?
                 }
                 None => Some(change),
@@ -128,10 +151,12 @@ impl Projector {
         let Some(table) = self.tables.get(&chunk.table) else {
             return Ok(chunk);
         };
+        table.require_key()?;
+        let now = Some(unix_us());
         let mut rows = Vec::with_capacity(chunk.rows.len());
         for row in chunk.rows {
             let projected = match self.passes(chunk.table, table, &row) {
-                Ok(true) => table.projection.row(row).map(|row| rows.push(row)),
+                Ok(true) => table.projection.row(row, now).map(|row| rows.push(row)),
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
             };
@@ -218,7 +243,7 @@ fn projection_error(table: &Mapped, error: ProjectionError, gtid: &TransactionId
             found: format!("{}: {error}", table.name).into(),
             expected: "a job that does not filter or transform this table or any table that references this table".into(),
             fix: format!(
-                "remove `where`, `columns`, `to`, `merge` and `filter.skip` from the tables with this foreign key, and {RESYNC}"
+                "remove `where`, `add`, `on_delete`, `merge` and `filter.skip` from the tables with this foreign key, and {RESYNC}"
             ).into(),
         },
     }

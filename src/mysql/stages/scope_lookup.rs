@@ -4,6 +4,7 @@
 //! quick step, `finish`, runs while merging is paused between two transactions, and returns the definitions that are valid at that
 //! point of the stream.
 
+use std::slice;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -11,12 +12,14 @@ use tokio::time::Instant;
 use crate::core::job::spec::JobSpec;
 use crate::core::schema::compare::is_unchanged;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::scope::mask_guard;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::{AffectedTables, ScopeChange};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
@@ -137,13 +140,15 @@ impl ScopeLookup {
         }
         let collations = tables::selected_schema_collations(&mut self.session, &self.spec).await?;
         self.session.close().await;
-        Ok(ScopeChange {
+        let change = ScopeChange {
             scope: self.spec.scope(),
             leaving: self.concerned.leaving,
             copied,
             collations,
             restart: None,
-        })
+        };
+        mask_guard::check_scope_change(&change, &self.known, &self.before.selector()).map_err(Error::refused)?;
+        Ok(change)
     }
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current
@@ -157,9 +162,10 @@ impl ScopeLookup {
         backlog: u64,
     ) -> Result<Option<TableSchema>, Error> {
         let known = self.known.iter().find(|table| table.name == *name).cloned();
-        let Some(Ok(known)) = known.map(|known| with_map(known, &self.spec.scope().selector(), &[])) else {
+        let Some(Ok(mut known)) = known.map(|known| with_map(known, &self.spec.scope().selector(), &[])) else {
             return Ok(None);
         };
+        credentials::record_mask_keys(&self.spec.source.endpoint, slice::from_mut(&mut known))?;
         if backlog > SEARCHED_TRANSACTIONS_MAX
             || present.is_none_or(|present| is_unchanged(&known.definition, &present.definition))
         {

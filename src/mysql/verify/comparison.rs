@@ -720,17 +720,8 @@ impl<'a> TableComparison<'a> {
 
 /// Returns the target table, with the job's filter if it shares the table with others.
 fn owned_part(table: &TableSchema, extra_rows: ExtraRows) -> TableSchema {
-    let mut on_target = table.on_target().into_owned();
-    on_target.map = table
-        .map
-        .clone()
-        .filter(|_| extra_rows == ExtraRows::InFilter)
-        .map(|mut map| {
-            map.columns.clear();
-            map.plain_columns.clear();
-            map
-        });
-    on_target
+    let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
+    table.owned_part(filter.filter(|_| extra_rows == ExtraRows::InFilter))
 }
 
 /// Returns the union of the source's executed sets in these answers.

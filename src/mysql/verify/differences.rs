@@ -133,7 +133,7 @@ impl TableComparison<'_> {
         // The target is read first, so that a later write of the job is not mistaken for the row's old state.
         let target = self.contents(ComparedSide::Target, &keys).await?;
         let source = self.contents(ComparedSide::Source, &keys[..target.len()]).await?;
-        let on_target = self.table.on_target().into_owned();
+        let on_target = self.table.owned_part(None);
         let layout = RowLayout::new(&on_target);
         let row = |((found, target), source): ((&RowDifference, FoundRow), FoundRow)| {
             let has_other_key = |row: &Row| key_of(&on_target, &layout, row).is_ok_and(|key| key != found.key);
@@ -191,7 +191,7 @@ impl TableComparison<'_> {
             .rev()
             .collect();
         let mut bytes = 0;
-        let on_target = self.table.on_target().into_owned();
+        let on_target = self.table.owned_part(None);
         let layout = RowLayout::new(&on_target);
         while let Some(some) = open.pop() {
             if bytes > ROWS_BYTES_MAX {
@@ -289,7 +289,8 @@ fn differs_in_spelling(table: &TableSchema, layout: &RowLayout, source: &Row, ta
         return false;
     };
     let mut is_respelled = false;
-    for (column, (expected, found)) in table.columns.iter().zip(expected.into_iter().zip(found)) {
+    for at in (0..table.columns.len()).filter(|at| table.is_compared(*at)) {
+        let (column, expected, found) = (&table.columns[at], expected[at], found[at]);
         if column.is_generated || !stored_text::is_same_in(column, expected, found) {
             return false;
         }

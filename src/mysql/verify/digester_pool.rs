@@ -63,7 +63,11 @@ impl PooledDigester {
         }
         Ok(Self {
             spec: spec.clone(),
-            digester: RowDigester::new(reader, table.clone()),
+            digester: RowDigester::new(
+                reader,
+                table.clone(),
+                &credentials::mask_keys(spec, table.transforms().secrets())?,
+            )?,
         })
     }
 

@@ -4,5 +4,6 @@
 pub(crate) mod comparison;
 pub(crate) mod differences;
 pub(crate) mod digester_pool;
+mod projected_rows;
 pub(crate) mod row_digest;
 pub(crate) mod row_repair;

@@ -11,6 +11,7 @@ use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
 use crate::core::row::change::{Key, Row};
+use crate::core::scope::masking::MaskKeys;
 use crate::core::scope::projection::Projection;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::core::verify::outline::TableOutline;
@@ -23,14 +24,16 @@ use crate::mysql::schema::inspect::{self, modern_name};
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};
 use crate::mysql::source::chunks::key_range;
+use crate::mysql::unix_us;
+use crate::mysql::verify::projected_rows::ProjectedRows;
 
 /// How long reads may keep backing off for other users of a table before the request fails.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a read has backed off for other users (an estimate).
-const YIELD_DELAY: Duration = Duration::from_millis(200);
+pub(super) const YIELD_DELAY: Duration = Duration::from_millis(200);
 /// Maximum groups of identical rows listed for a keyless table, so that the answer fits in one message.
-const GROUPS_MAX: usize = 8000;
-const BUCKET_DIGITS: usize = 3;
+pub(super) const GROUPS_MAX: usize = 8000;
+pub(super) const BUCKET_DIGITS: usize = 3;
 /// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not shown.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
 
@@ -38,22 +41,40 @@ const CONTENT_BYTES_MAX: u64 = 400 << 10;
 pub(crate) struct RowDigester {
     reader: ChunkReader,
     table: Arc<TableSchema>,
-    digest: String,
+    projection: Option<Projection>,
+    /// The SQL for a row's digest; `None` if the table is transformed, so that the peer digests its rows.
+    digest: Option<String>,
     flavor: Flavor,
 }
 
 impl RowDigester {
     /// Creates a digester on a connection to one side. For the source, `table` is the source's definition including its mapping.
-    /// For the target, it is the result of `on_target`.
-    pub(crate) fn new(mut reader: ChunkReader, table: TableSchema) -> Self {
+    /// For the target, it is the result of `owned_part`.
+    ///
+    /// # Errors
+    /// The mapping does not fit the table, or `keys` are not those of its masks.
+    pub(crate) fn new(mut reader: ChunkReader, table: TableSchema, keys: &MaskKeys) -> Result<Self, Error> {
         let flavor = reader.session().flavor();
-        Self {
+        keys.require_same(&table).map_err(Error::refused)?;
+        let is_transformed = !table.on_target().roles.is_empty();
+        Ok(Self {
             flavor,
             reader,
+            projection: Projection::new(&table, keys).map_err(|reason| Error::bad_row(&table.name, reason))?,
             // Use `SHA2()`, because MySQL 9.6 removed `MD5()` and `SHA1()`.
-            digest: format!("SHA2({}, 256)", row_text(&table, flavor)),
+            digest: (!is_transformed).then(|| format!("SHA2({}, 256)", row_text(&table, flavor))),
             table: Arc::new(table),
-        }
+        })
+    }
+
+    /// Returns the replicated rows that match a condition, to be digested in the peer.
+    fn projected(&mut self, condition: &str) -> Result<ProjectedRows<'_>, Error> {
+        Ok(ProjectedRows {
+            rest: format!("FROM {} WHERE {condition} AND {}", self.from(), filter_sql(&self.table)?),
+            reader: &mut self.reader,
+            table: &self.table,
+            projection: self.projection.as_ref(),
+        })
     }
 
     /// Returns the connection, so that it can be reused for another table.
@@ -87,18 +108,7 @@ impl RowDigester {
             RowsRequest::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
             RowsRequest::Alike(digest) => (answer.contents, answer.rows) = self.identical_rows(digest).await?,
             RowsRequest::Buckets => answer.rows = self.buckets().await?,
-            RowsRequest::InBuckets(buckets) => {
-                let names = buckets
-                    .iter()
-                    .flat_map(|bucket| &bucket.0)
-                    .map(|name| quote::text(&String::from_utf8_lossy(name)));
-                let condition = format!(
-                    "LEFT({}, {BUCKET_DIGITS}) IN ({})",
-                    self.digest,
-                    names.collect::<Vec<_>>().join(", ")
-                );
-                answer.rows = self.rows(&condition).await?;
-            }
+            RowsRequest::InBuckets(buckets) => answer.rows = self.rows_in(buckets).await?,
             RowsRequest::Outline => {
                 let session = self.reader.session();
                 answer.outline = Some(TableOutline {
@@ -181,22 +191,25 @@ impl RowDigester {
     /// # Errors
     /// Same as `answer`.
     pub(crate) async fn range(&mut self, low: Option<&Key>, high: Option<&Key>) -> Result<RowsDigest, Error> {
-        let sum = sum_of(&self.digest);
+        let range = key_range_of(&self.table, low, high)?;
+        let Some(digest) = &self.digest else {
+            return self.projected(&range)?.digest().await;
+        };
         let sql = format!(
-            "COUNT(*), {sum} FROM {} WHERE {} AND {}",
+            "COUNT(*), {} FROM {} WHERE {range} AND {}",
+            sum_of(digest),
             self.from(),
-            key_range_of(&self.table, low, high)?,
             filter_sql(&self.table)?
         );
         self.read_digest(sql).await
     }
 
-    /// Returns the digest of all rows; `None` if there are more than `ROWS_MAX`.
+    /// Returns the digest of all rows; `None` if there are more than `ROWS_MAX`, or the table is transformed.
     pub(super) async fn small_table(&mut self) -> Result<Option<RowsDigest>, Error> {
+        let Some(digest) = &self.digest else { return Ok(None) };
         let sql = format!(
-            "COUNT(*), {} FROM (SELECT {} AS digest FROM {} WHERE {} LIMIT {}) digests",
+            "COUNT(*), {} FROM (SELECT {digest} AS digest FROM {} WHERE {} LIMIT {}) digests",
             sum_of("digest"),
-            self.digest,
             self.from(),
             filter_sql(&self.table)?,
             ROWS_MAX + 1
@@ -214,10 +227,12 @@ impl RowDigester {
     }
 
     async fn buckets(&mut self) -> Result<Vec<RowDigest>, Error> {
+        let Some(digest) = &self.digest else {
+            return self.projected("TRUE")?.buckets().await;
+        };
         let sql = format!(
-            "LEFT({}, {BUCKET_DIGITS}), {}, COUNT(*) FROM {} WHERE {} GROUP BY 1",
-            self.digest,
-            sum_of(&self.digest),
+            "LEFT({digest}, {BUCKET_DIGITS}), {}, COUNT(*) FROM {} WHERE {} GROUP BY 1",
+            sum_of(digest),
             self.from(),
             filter_sql(&self.table)?
         );
@@ -232,12 +247,23 @@ impl RowDigester {
         Ok(self.read(sql).await?.into_iter().map(bucket).collect())
     }
 
+    async fn rows_in(&mut self, buckets: &[Key]) -> Result<Vec<RowDigest>, Error> {
+        let Some(digest) = &self.digest else {
+            return self.projected("TRUE")?.rows(Some(buckets)).await;
+        };
+        let names = buckets.iter().flat_map(|bucket| &bucket.0);
+        let names = names.map(|name| quote::text(&String::from_utf8_lossy(name))).join(", ");
+        self.rows(&format!("LEFT({digest}, {BUCKET_DIGITS}) IN ({names})")).await
+    }
+
     async fn rows(&mut self, condition: &str) -> Result<Vec<RowDigest>, Error> {
+        let Some(digest) = &self.digest else {
+            return self.projected(condition)?.rows(None).await;
+        };
         let filter = filter_sql(&self.table)?;
         let Some(key) = self.table.key.clone() else {
             let sql = format!(
-                "{} AS digest, COUNT(*) FROM {} WHERE {condition} AND {filter} GROUP BY 1 LIMIT {}",
-                self.digest,
+                "{digest} AS digest, COUNT(*) FROM {} WHERE {condition} AND {filter} GROUP BY 1 LIMIT {}",
                 self.from(),
                 GROUPS_MAX + 1
             );
@@ -260,8 +286,7 @@ impl RowDigester {
             .iter()
             .map(|at| select_expression(&self.table.columns[*at], self.flavor));
         let sql = format!(
-            "{}, {} FROM {} WHERE {condition} AND {filter} LIMIT {}",
-            self.digest,
+            "{digest}, {} FROM {} WHERE {condition} AND {filter} LIMIT {}",
             columns.collect::<Vec<_>>().join(", "),
             self.from(),
             ROWS_MAX + 1
@@ -294,7 +319,7 @@ impl RowDigester {
                 Selected::Rows(rows) => break Some(rows),
                 Selected::TooLarge => break None,
                 Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_DELAY).await,
-                Selected::Discarded | Selected::Ended => return Err(self.yield_timeout()),
+                Selected::Discarded | Selected::Ended => return Err(yield_timeout(&self.reader)),
             }
         };
         // Check the size again, because the read always returns at least one row, even if that row exceeds the limit.
@@ -307,10 +332,8 @@ impl RowDigester {
                 fix: "`--repair apply` repairs such rows too".into(),
             });
         };
-        let unfit = |reason: String| Error::bad_row(&table.name, reason);
-        let projection = Projection::new(&table).map_err(unfit)?;
-        let on_target = |row: Row| match &projection {
-            Some(projection) => projection.row(row).map_err(|error| unfit(error.to_string())),
+        let on_target = |row: Row| match &self.projection {
+            Some(projection) => (projection.row(row, Some(unix_us()))).map_err(|error| Error::bad_row(&table.name, error)),
             None => Ok(row),
         };
         rows.into_iter()
@@ -319,22 +342,31 @@ impl RowDigester {
     }
 
     async fn identical_rows(&mut self, digest: &str) -> Result<(Vec<String>, Vec<RowDigest>), Error> {
-        let condition = format!("{} = {}", self.digest, quote::text(digest));
-        let sql = format!(
-            "COUNT(*) FROM {} WHERE {condition} AND {}",
-            self.from(),
-            filter_sql(&self.table)?
-        );
-        let count = self.read(sql).await?.into_iter().next().map_or(0, mysql_async::from_row);
-        if count == 0 {
-            return Ok((Vec::new(), Vec::new()));
-        }
-        let rows = RowDigest {
+        let (count, contents) = match &self.digest {
+            Some(expression) => {
+                let condition = format!("{expression} = {}", quote::text(digest));
+                let sql = format!(
+                    "COUNT(*) FROM {} WHERE {condition} AND {}",
+                    self.from(),
+                    filter_sql(&self.table)?
+                );
+                match self.read(sql).await?.into_iter().next().map_or(0, mysql_async::from_row) {
+                    0 => (0, Vec::new()),
+                    count => (count, self.contents(&condition, 1).await?),
+                }
+            }
+            None => {
+                let (count, row) = self.projected("TRUE")?.identical(digest).await?;
+                let shown = row.filter(|row| row.0.len() as u64 <= CONTENT_BYTES_MAX);
+                (count, shown.iter().map(|row| HEXLOWER.encode(&row.0)).collect())
+            }
+        };
+        let rows = (count > 0).then(|| RowDigest {
             key: None,
             digest: digest.to_owned(),
             count,
-        };
-        Ok((self.contents(&condition, 1).await?, vec![rows]))
+        });
+        Ok((contents, rows.into_iter().collect()))
     }
 
     /// The condition for rows with one of these keys.
@@ -375,14 +407,6 @@ impl RowDigester {
         }
     }
 
-    fn yield_timeout(&self) -> Error {
-        Error::timed_out(
-            self.reader.address(),
-            "a verify query, which repeatedly yielded to other sessions that use the table",
-            WAIT_TIMEOUT,
-        )
-    }
-
     /// Runs a query, retrying whenever it has to yield to other users of the table. `select` is the query text after the `SELECT`
     /// keyword.
     async fn read(&mut self, select: String) -> Result<Vec<mysql_async::Row>, Error> {
@@ -395,7 +419,7 @@ impl RowDigester {
                 Ok(Some(rows)) => return Ok(rows),
                 Ok(None) if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
-                Ok(None) => return Err(self.yield_timeout()),
+                Ok(None) => return Err(yield_timeout(&self.reader)),
                 Err(error) => return Err(error),
             }
         }
@@ -413,6 +437,14 @@ fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> R
         Some(key) => key_range::condition(table, key, low, high),
         None => Ok("TRUE".into()),
     }
+}
+
+pub(super) fn yield_timeout(reader: &ChunkReader) -> Error {
+    Error::timed_out(
+        reader.address(),
+        "a verify query, which repeatedly yielded to other sessions that use the table",
+        WAIT_TIMEOUT,
+    )
 }
 
 pub(super) fn too_many_differences(table: &TableSchema) -> Error {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
 use crate::core::apply::group::GroupTable;
+use crate::core::apply::soft_delete::soften;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::core::verify::report::ColumnDifference;
@@ -11,6 +12,7 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::sink::conflicts::row_display;
 use crate::mysql::sink::rows::statement::TableSql;
+use crate::mysql::unix_us;
 
 /// The current and the expected version of a target row. `None` means that the row is absent.
 pub(crate) type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
@@ -31,15 +33,23 @@ impl RepairSql {
     /// A row does not match the table's definition.
     pub(crate) fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
         let table = SchemaId(0);
-        let change = match (before.cloned(), after.cloned()) {
+        let mut change = match (before.cloned(), after.cloned()) {
             (None, None) => return Ok(String::new()),
             (None, Some(after)) => Change::Insert { table, after },
             (Some(before), None) => Change::Delete { table, before },
             (Some(before), Some(after)) => Change::Update { table, before, after },
         };
+        soften(&mut change, self.0.table(), unix_us()).map_err(|error| Error::bad_row(self.0.name(), error))?;
         let mut statements = Vec::new();
         self.0.in_order(&change, RowCheck::Image, &mut statements)?;
-        let texts: Vec<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
+        // A row that is missing may be present but marked as deleted.
+        let deleted = after
+            .filter(|_| before.is_none())
+            .map(|row| self.0.deleted_row_condition(row));
+        let removal = (deleted.transpose()?.flatten()).map(|rows| format!("DELETE FROM {} WHERE {rows}", self.0.quoted_name()));
+        let texts: Vec<String> = (removal.into_iter())
+            .chain(statements.into_iter().map(|statement| statement.sql))
+            .collect();
         // Wrap multiple statements in a transaction, so that an operator cannot accidentally apply only the first.
         Ok(match texts[..] {
             [_, _, ..] => format!("START TRANSACTION; {}; COMMIT", texts.join("; ")),

@@ -88,7 +88,7 @@ impl<'a> Scenario<'a> {
             accidents::repair(self, damage)?;
             self.settle()?;
         }
-        let has_foreign_rows = matches!(self.db.topology.kind, Kind::Archive | Kind::Shards);
+        let has_foreign_rows = self.db.topology.has_foreign_rows();
         if std::mem::take(&mut self.has_lost_progress) || self.operator.has_resynced && has_foreign_rows {
             for model in self.db.models.values_mut() {
                 model.undecidable_columns.append(&mut model.changed_columns);
@@ -165,8 +165,9 @@ impl<'a> Scenario<'a> {
                     table: *table,
                     target: *target,
                 };
-                let leftovers = comparison.run()?;
+                let (leftovers, marked) = comparison.run()?;
                 model.confirm(leftovers);
+                model.marked = marked;
             }
         }
         if db.models[&Table::Names].is_wider {

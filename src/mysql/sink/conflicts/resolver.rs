@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::core::apply::bisector::Bisector;
 use crate::core::apply::concurrent::KeyChange;
-use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck};
+use crate::core::apply::conflict::{
+    CONFLICTS_KEPT, Conflict, ConflictKind, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck,
+};
 use crate::core::apply::group::Group;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
@@ -34,6 +36,7 @@ use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::rows::apply_session::GroupFailure;
 use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::tables::shared;
 use crate::mysql::sink::target_tables::TargetTables;
 
 /// The conflicts of one transaction. All are counted, but only the latest are kept.
@@ -609,9 +612,13 @@ impl<'a> ConflictResolver<'a> {
                 StaleWrite::Blocked => {}
             }
         }
-        let Some(conflict) = self.row_writer(change.table()).await?.apply_one(change).await? else {
+        let Some(mut conflict) = self.row_writer(change.table()).await?.apply_one(change).await? else {
             return Ok(true);
         };
+        if conflict.kind == ConflictKind::Duplicate && conflict.resolution.outcome == OnConflict::Pause && !conflicts.is_paused {
+            let (owner, progress) = self.committer.owner_and_progress();
+            conflict.shards = shared::colliding_shards(owner, &progress.get().tables, progress.table(change.table())?).await?;
+        }
         conflicts.push(conflict);
         Ok(false)
     }

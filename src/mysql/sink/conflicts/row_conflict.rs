@@ -78,6 +78,8 @@ pub(crate) struct RowConflict {
     pub found: Vec<RowDisplay>,
     /// The conflicting rows have different keys, but share a unique value with this row.
     pub is_unique_violation: bool,
+    /// See `MismatchedRow::shards`.
+    pub shards: Option<String>,
     pub resolution: Resolution,
 }
 
@@ -88,6 +90,7 @@ impl RowConflict {
             table: self.table.clone(),
             kind: self.kind,
             is_unique_violation: self.is_unique_violation,
+            shards: self.shards.clone(),
             operation: self.incoming.operation.clone(),
             key: Redactable::sensitive(&self.key),
             condition: Redactable::sensitive(&self.condition),
@@ -138,6 +141,9 @@ impl RowWriter<'_> {
         if attempt == Attempt::Applied || self.has_paused && self.has_result(change).await? {
             return Ok(None);
         }
+        if attempt == Attempt::Duplicate && self.revive(change, &effect).await? {
+            return Ok(None);
+        }
         let (before, after) = change.images();
         let exactly = self.exact_condition(change)?;
         let blocking = self.find_blocking_rows(before, after, &exactly).await?;
@@ -152,6 +158,34 @@ impl RowWriter<'_> {
             self.force_change(change, &blocking).await?;
         }
         Ok(Some(conflict))
+    }
+
+    /// Applies a change whose new key belongs to a row that is marked as deleted. Returns false, with nothing written, if that is not
+    /// the only obstacle.
+    async fn revive(&mut self, change: &Change, effect: &TableEffect) -> Result<bool, Error> {
+        let layout = &self.sql.table().layout;
+        let after = match change {
+            Change::Insert { after, .. } | Change::Update { after, .. } => after.clone(),
+            Change::Partial {
+                before,
+                after: Some(after),
+                ..
+            } => (after.overlay(&before.row, layout)).map_err(|error| Error::bad_row(self.sql.name(), error))?,
+            _ => return Ok(false),
+        };
+        let Some(deleted) = self.sql.deleted_row_condition(&after)? else {
+            return Ok(false);
+        };
+        if matches!(change, Change::Insert { .. }) {
+            return Ok(self.has_row(&deleted).await? && self.overwrite(change.table(), &after, &after).await?);
+        }
+        self.apply.session().execute("SAVEPOINT revive").await?;
+        let is_applied =
+            self.delete_where(&deleted).await? > 0 && self.attempt(effect, self.policy.check).await? == Attempt::Applied;
+        if !is_applied {
+            self.apply.session().execute("ROLLBACK TO SAVEPOINT revive").await?;
+        }
+        Ok(is_applied)
     }
 
     /// Applies one change to a table that is being resynchronized, whatever the table has under the change's keys
@@ -559,6 +593,7 @@ impl RowWriter<'_> {
                 after: after.map(|row| display(table, row)),
             },
             is_unique_violation: kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken),
+            shards: None,
             found: own.chain(&blocking.duplicates).cloned().collect(),
             resolution: Resolution {
                 outcome: if is_stuck {

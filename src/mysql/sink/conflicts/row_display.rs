@@ -53,6 +53,10 @@ pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec
         return Vec::new();
     };
     let columns = table.schema.columns.iter().zip(ours.into_iter().zip(theirs));
+    let columns = (0..)
+        .zip(columns)
+        .filter(|(at, _)| table.schema.is_compared(*at))
+        .map(|(_, column)| column);
     let different =
         columns.filter(|(column, (source, target))| !column.is_generated && !stored_text::is_same_in(column, *source, *target));
     let shown = |column: &Column, raw: Option<&[u8]>| raw.map_or(Json::Null, |raw| value(column, raw));

@@ -17,11 +17,12 @@ use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::tables::shared;
+use crate::mysql::source::chunks::chunk_reader::filter_sql;
 use crate::mysql::source::chunks::key_range;
 
 #[derive(Clone, Debug)]
 pub(crate) struct StaleTable {
-    /// The result of `TableSchema::on_target`.
+    /// The result of `TableSchema::owned_part`.
     pub table: Arc<TableSchema>,
     pub ownership: TableOwnership,
     /// Whether a key range selects the same rows as on the source.
@@ -32,6 +33,8 @@ pub(crate) struct StaleTable {
     /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
     /// the columns that only the target has, or it cannot be found because the key is functional.
     relaxable_keys: Vec<Index>,
+    /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
+    pub owned_rows: String,
     /// The condition for rows that come after the chunks written so far.
     unwritten: String,
     /// The condition for rows that come after the chunks summarized so far.
@@ -56,7 +59,7 @@ impl StaleTable {
     pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
         let (owner, progress) = committer.owner_and_progress();
         let source = progress.table(id)?;
-        let table = source.on_target().into_owned();
+        let table = source.owned_part(None);
         let current = inspect::definition(&mut *owner.control().await?, &table.name)
             .await?
             .unwrap_or_default();
@@ -78,7 +81,12 @@ impl StaleTable {
             let own = found.iter().find(|own| is_same_name(&own.name, &column.name))?;
             overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
         });
+        let owned_rows = match &ownership.rows {
+            OwnedRows::Matching(condition) => format!("{} AND ({condition})", filter_sql(&table)?),
+            OwnedRows::All | OwnedRows::None => filter_sql(&table)?,
+        };
         Ok(Self {
+            owned_rows,
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             ownership,
@@ -101,14 +109,6 @@ impl StaleTable {
         Ok(())
     }
 
-    /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
-    pub(crate) fn owned_rows(&self) -> &str {
-        match &self.ownership.rows {
-            OwnedRows::Matching(condition) => condition,
-            OwnedRows::All | OwnedRows::None => "TRUE",
-        }
-    }
-
     /// The condition for the rows that can be read.
     pub(crate) fn encodable_rows(&self) -> String {
         format!("({}) IS NOT TRUE", self.overflow.as_deref().unwrap_or("FALSE"))
@@ -123,7 +123,7 @@ impl StaleTable {
             may_overwrite: may_delete || is_compared,
             has_same_keys: self.is_ordered,
             deletable: if may_delete && is_restorable {
-                format!("({}) AND ({})", self.unwritten, self.owned_rows())
+                format!("({}) AND ({})", self.unwritten, self.owned_rows)
             } else {
                 "FALSE".to_owned()
             },

@@ -21,6 +21,7 @@ use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
+use crate::core::scope::mask_guard::changed_mask;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::CopyRow;
@@ -130,6 +131,13 @@ pub(super) async fn plan(
             Ok(unchanged(table))
         };
     }
+    // The target's partitions also hold rows that must stay, so a resynchronization finds the removed rows instead.
+    if intent.removes_rows() && before.transforms().is_partial() {
+        return Ok(Alteration {
+            copy: Some(ExistingRowsAction::Compared),
+            ..unchanged(after)
+        });
+    }
     if intent.removes_rows() {
         at.require_sole_writer(session, before).await?;
     }
@@ -196,7 +204,7 @@ pub(super) async fn plan(
         plan.copy = Some(ExistingRowsAction::Dropped);
         replaced.or(overwritten)
     } else {
-        if before.keeps_deleted_rows() {
+        if before.keeps_deleted_rows() || before.key.is_some() && before.transforms().deleted_at().is_some() {
             require_same_rows(at, step, before, &plan.table)?;
         }
         plan.copy = Some(ExistingRowsAction::Compared);
@@ -291,7 +299,7 @@ fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSch
         after: &after.definition,
         intent: &at.ddl.intent,
     };
-    row_risk(change, circumstances)
+    changed_mask(before, after, &at.ddl.intent).or_else(|| row_risk(change, circumstances))
 }
 
 /// A tool can omit rows for reasons that the log does not show, so the row count of its table must equal that of the target table.

@@ -190,7 +190,7 @@ impl DdlContext {
             .collect();
         self.refused(
             &texts.join("; "),
-            "a table that still has every column used by `columns`, `to.columns` and `where` in its [[tables]] entry",
+            "a table that still fits `columns`, `to.columns`, `where`, `add` and `mask` in its [[tables]] entry",
         )
     }
 

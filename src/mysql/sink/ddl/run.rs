@@ -11,6 +11,7 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::job::remedy::Remedy;
 use crate::core::redactable::{Redactable, redactable};
+use crate::core::resync::ownership::OtherWriters;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::catalog::CatalogChange;
@@ -141,10 +142,15 @@ impl DdlRun {
             )
         };
         let steps = self.at.ddl.steps.iter().filter(|_| self.at.mode == DdlMode::Apply);
-        let names: Vec<&TableName> = steps.filter(is_whole).flat_map(DdlStep::tables).collect();
-        for name in names {
-            if let Some(table) = self.at.outcome.table(name) {
-                self.at.require_sole_writer(&mut self.session, table).await?;
+        for step in steps.filter(is_whole) {
+            for table in step.tables().into_iter().filter_map(|name| self.at.outcome.table(name)) {
+                // Dropping or truncating a shard with an origin removes only its own rows.
+                let is_confined = table.transforms().has_origin()
+                    && !matches!(step, DdlStep::Rename { .. })
+                    && self.at.writers(&mut self.session, table).await? != OtherWriters::Unknown;
+                if !is_confined {
+                    self.at.require_sole_writer(&mut self.session, table).await?;
+                }
             }
         }
         Ok(())

@@ -94,14 +94,14 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         change
             .copied
             .iter()
-            .any(|by| by.table.name == table.name && by.table.target_name() == table.target_name())
+            .any(|by| by.table.name == table.name && by.table.has_same_destination(table))
     };
     let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
     let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
     for by in &mut change.copied {
         alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
-        let known = known.filter(|known| known.target_name() == by.table.target_name());
+        let known = known.filter(|known| known.has_same_destination(&by.table));
         by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
         by.table.state.keeps_rows |= is_restart && registry.skips_truncate();
         let exists = known.is_some() && table_exists(&mut *committer.owner().control().await?, by.table.target_name()).await?;

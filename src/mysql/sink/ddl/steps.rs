@@ -15,6 +15,7 @@ use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_diff
 use crate::core::table::mapping::staging_name;
 use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::transform::ColumnRole;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, table_exists};
@@ -26,6 +27,7 @@ use crate::mysql::sink::ddl::{foreign_keys, mapped, staging};
 use crate::mysql::sink::resync::preparation::{self, PreparedTable};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
+use crate::mysql::source::chunks::chunk_reader::filter_sql;
 use tracing::{info, warn};
 
 /// The plan that `run` prepared before the first step.
@@ -170,7 +172,7 @@ impl Steps<'_> {
     async fn create_target(&mut self, table: &TableSchema) -> Result<bool, Error> {
         let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
         shared::check(table, &others)?;
-        if others.is_empty() && !table.is_merged() {
+        if others.is_empty() && !table.is_merged() && !table.transforms().has_origin() {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
@@ -368,8 +370,12 @@ impl Steps<'_> {
             }
             let target = table.target_name().clone();
             self.at.protected.check_writable(&target).map_err(Error::unsuitable)?;
-            self.abandon_staging(name).await?;
-            create::drop_table(self.session, &self.at.meta, &target).await?;
+            if table.transforms().is_partial() {
+                self.delete_own_rows(&table.clone()).await?;
+            } else {
+                self.abandon_staging(name).await?;
+                create::drop_table(self.session, &self.at.meta, &target).await?;
+            }
         }
         self.at.outcome.remove(name);
         Ok(())
@@ -390,12 +396,38 @@ impl Steps<'_> {
         if !self.applies() {
             return Ok(());
         }
+        if table.transforms().is_partial() {
+            return self.delete_own_rows(&table).await;
+        }
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
         for target in [table.target_name()].into_iter().chain(&staging) {
             self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
             ddl_session::statement(self.session, &format!("TRUNCATE TABLE {}", quote::table(target)), &[target]).await?;
         }
         Ok(())
+    }
+
+    /// Deletes the rows of one origin, or marks them as deleted, in one transaction. It is safe to repeat.
+    async fn delete_own_rows(&mut self, source: &TableSchema) -> Result<(), Error> {
+        let part = source.owned_part(None);
+        self.at.protected.check_writable(&part.name).map_err(Error::unsuitable)?;
+        let name = quote::table(&part.name);
+        let action = if source.transforms().deleted_at().is_some() {
+            let commit_us = self.at.ddl.commit_us;
+            let time = format!("FROM_UNIXTIME({}.{:06})", commit_us / 1_000_000, commit_us % 1_000_000);
+            let assignments = part.definition.columns.iter().enumerate().filter_map(|(at, column)| {
+                let name = quote::identifier(&column.name);
+                match part.role(at) {
+                    Some(ColumnRole::DeletedAt | ColumnRole::CommitTime) => Some(format!("{name} = {time}")),
+                    _ => column.has_on_update.then(|| format!("{name} = {name}")),
+                }
+            });
+            format!("UPDATE {name} SET {}", assignments.collect::<Vec<_>>().join(", "))
+        } else {
+            format!("DELETE FROM {name}")
+        };
+        ddl_session::statement(self.session, &format!("{action} WHERE {}", filter_sql(&part)?), &[&part.name]).await?;
+        self.session.execute("COMMIT").await.map(drop)
     }
 
     async fn alter_schema(&mut self, schema: &str, collation: &str) -> Result<(), Error> {

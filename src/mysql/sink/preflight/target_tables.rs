@@ -190,7 +190,7 @@ fn for_existing_table(finding: Finding) -> Finding {
 /// maps another source table to it, or if another job writes to it. A separate check for overlapping jobs reports whether that is
 /// allowed.
 fn is_shared(own: &[JobTableInfo], begun: &BTreeSet<String>, writers: &[OverlappingTable], table: &TableFacts) -> bool {
-    let is_merged = |own: &JobTableInfo| own.source == table.source && own.is_merged;
+    let is_merged = |own: &JobTableInfo| own.source == table.source && (own.is_merged || own.rows.has_origin());
     let target = table.target.to_string().to_lowercase();
     let has_rows_there = |own: &JobTableInfo| begun.contains(&format!("{} {target}", own.source).to_lowercase());
     let writes = |writer: &OverlappingTable| writer.certainty == Certainty::Writes && writer.target.to_lowercase() == target;

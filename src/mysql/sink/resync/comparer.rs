@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
+use crate::core::apply::soft_delete::soften;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows};
 use crate::core::resync::row_hasher::RowHasher;
@@ -18,6 +19,7 @@ use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncStep, RowHash, StepContent};
+use crate::core::table::transform::ColumnRole;
 use crate::mysql::canonical;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -29,6 +31,7 @@ use crate::mysql::sink::target::Target;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, force_index};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::session::check_server;
+use crate::mysql::unix_us;
 
 /// Rows per query when a range is read. It exceeds the rows of a chunk, so that one query normally suffices.
 const PAGE_ROWS: usize = 60_000;
@@ -120,11 +123,12 @@ impl Comparer {
     /// Ends a table whose ranges did not show every row. The source's rows have all been written, so any that still overflows is
     /// surplus. If the order differs, the other surplus rows can only be counted.
     async fn finish_unread_rows(&mut self, step: &ResyncStep, stale: &StaleTable, target: &mut Target) -> Result<(), Error> {
-        let owned = format!("{} WHERE ({})", quote::table(&stale.table.name), stale.owned_rows());
+        let owned = format!("{} WHERE ({})", quote::table(&stale.table.name), stale.owned_rows);
         let overflowing = format!("{owned} AND NOT ({})", stale.encodable_rows());
         let mut left = self.count(&overflowing, target).await?;
         let mut deleted = 0;
-        if left > 0 && stale.ownership.rows != OwnedRows::None && stale.ownership.writers != OtherWriters::TargetSite {
+        let may_delete = stale.ownership.rows != OwnedRows::None && stale.table.column_with(ColumnRole::DeletedAt).is_none();
+        if left > 0 && may_delete && stale.ownership.writers != OtherWriters::TargetSite {
             target.resolver().require_ownership(step.chunk.table).await?;
             let next = target.committer().committed().next();
             target.committer().commit_deleting(&overflowing, next).await?;
@@ -204,7 +208,11 @@ impl Comparer {
         while let Some(from) = low {
             (found, low) = self.read_page(chunk, from, stale, target, found, visit).await?;
             let table = chunk.table;
-            let deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
+            let mut deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
+            let written = target.tables().get(table)?.sql.table();
+            for delete in &mut deletes {
+                soften(delete, written, unix_us()).map_err(|error| Error::bad_row(&stale.table.name, error))?;
+            }
             found.bytes = 0;
             if unread.is_some() {
                 let acknowledged = step.acknowledged.as_ref();
@@ -244,7 +252,7 @@ impl Comparer {
             return Ok((state, None));
         }
         let table = &stale.table;
-        let selected = format!("({}) AND {}", stale.owned_rows(), stale.encodable_rows());
+        let selected = format!("({}) AND {}", stale.owned_rows, stale.encodable_rows());
         let rest = match &table.key {
             None => format!("{} WHERE {selected}", quote::table(&table.name)),
             Some(key) => format!(

@@ -21,6 +21,7 @@ use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::shared::SharedTableWriter;
 use crate::mysql::sink::tables::{counters, create, ddl_session};
+use crate::mysql::source::chunks::chunk_reader::filter_sql;
 
 /// A table of the target before its copy.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,8 +59,10 @@ pub(crate) async fn prepare(
     let all_given: Vec<_> = given.iter().chain([&wanted]).collect();
     let ownership = TableOwnership::new(table, writers, &current, &all_given);
     // Another writer of the same rows may have added the column for the source.
+    let part = known.map(|known| filter_sql(&known.owned_part(None))).transpose()?;
     let own_rows = match (writers, &ownership.rows) {
         (OtherWriters::None, _) => Some("TRUE"),
+        (OtherWriters::DisjointShards, OwnedRows::All) => part.as_deref(),
         (OtherWriters::DisjointShards, OwnedRows::Matching(condition)) => Some(condition.as_str()),
         _ => None,
     };

@@ -15,6 +15,7 @@ use crate::core::json::stored_text;
 use crate::core::row::change::Row;
 use crate::core::row::value::ValueError;
 use crate::core::table::schema::{ColumnKind, TableName};
+use crate::core::table::transform::ColumnRole;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
@@ -198,6 +199,19 @@ impl TableSql {
     /// Returns the indexes of the columns that are written; the server computes the others.
     pub(crate) fn written(&self) -> &[usize] {
         &self.written
+    }
+
+    /// Returns the indexes of the written columns whose values a before image has.
+    fn compared(&self) -> impl Iterator<Item = usize> {
+        self.written.iter().copied().filter(|at| self.table.schema.is_compared(*at))
+    }
+
+    /// Returns the condition for a row that has the key of `row` and is marked as deleted; `None` if the table cannot have one.
+    pub(crate) fn deleted_row_condition(&self, row: &Row) -> Result<Option<String>, Error> {
+        let schema = &self.table.schema;
+        let column = schema.column_with(ColumnRole::DeletedAt).filter(|_| schema.key.is_some());
+        let condition = |at: usize| Ok(format!("{} AND {} IS NOT NULL", self.key_condition(row)?, self.quoted[at]));
+        column.map(condition).transpose()
     }
 
     /// The name of a column as SQL.
@@ -472,7 +486,8 @@ impl TableSql {
 
     pub(crate) fn exact_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
-        self.write_columns(row, &self.written, " AND ", &mut sql, |sql, at, raw| {
+        let compared: Vec<usize> = self.compared().collect();
+        self.write_columns(row, &compared, " AND ", &mut sql, |sql, at, raw| {
             self.push_exact_match(sql, at, raw)
         })?;
         Ok(sql)

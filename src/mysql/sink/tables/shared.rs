@@ -13,7 +13,7 @@ use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::remedy::Remedy;
 use crate::core::redactable::redactable;
 use crate::core::resync::ownership::OtherWriters;
-use crate::core::scope::fan_in::{RowSubset, may_collide};
+use crate::core::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::{Error, Fix};
@@ -52,6 +52,29 @@ pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &T
     let others = others(&mut *owner.control().await?, &meta, &job, tables, table).await?;
     let has_loop_guard = owner.has_loop_guard();
     classify(&mut *owner.control().await?, &meta, &job, table, &others, has_loop_guard).await
+}
+
+/// Names `table` and the other shards whose row one of its rows may have collided with; `None` if there are none.
+pub(crate) async fn colliding_shards(
+    owner: &mut Owner,
+    tables: &[TableSchema],
+    table: &TableSchema,
+) -> Result<Option<String>, Error> {
+    const NAMED_MAX: usize = 5;
+    let meta = owner.meta().clone();
+    let job = owner.job().clone();
+    let others = others(&mut *owner.control().await?, &meta, &job, tables, table).await?;
+    let mut names = others.iter().map(|other| other.who.as_str()).take(NAMED_MAX).join(" or ");
+    if others.len() > NAMED_MAX {
+        names += " or another shard";
+    }
+    let may_collide = !others.is_empty() && !table.transforms().has_origin();
+    Ok(may_collide.then(|| {
+        format!(
+            "the new row comes from table {}, and the existing row may belong to {names}",
+            table.name
+        )
+    }))
 }
 
 /// Like `writers`, given the result of `others`.
@@ -176,9 +199,11 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
         object: format!("table {} on the target", target.name),
         found: format!("that {} is also replicated into this table", other.who).into(),
         expected: format!("rows from table {} only, because keys could collide", table.name),
-        fix: "give the table another name with `to`, or restrict its key range with `where` in both jobs. If you know that the \
-            keys do not overlap, set merge = true in the table's [[tables]] entry instead"
-            .into(),
+        fix: format!(
+            "to merge tables whose keys overlap, {ORIGIN_FIX}. Otherwise give the table another name with `to`, or restrict its key \
+             range with `where` in both jobs. If you know that the keys do not overlap, set merge = true in the table's [[tables]] \
+             entry instead"
+        ),
     })
 }
 

@@ -249,14 +249,8 @@ mod tests {
     fn plain_column_must_be_in_image() {
         let mut plain = table(1);
         plain.schema.map = Some(Box::new(TableMap {
-            to: plain.schema.name.clone(),
-            columns: Vec::new(),
-            filter: None,
-            skip: Vec::new(),
-            merge: false,
-            left_out: Vec::new(),
             plain_columns: vec!["c1".into()],
-            parents: Vec::new(),
+            ..TableMap::plain(plain.schema.name.clone())
         }));
         let read = |event_kind: u8, body: &[&[u8]]| {
             rows_event::changes(event_kind, &[&HEAD[..], &body.concat()].concat(), &plain).map_err(|error| error.to_string())

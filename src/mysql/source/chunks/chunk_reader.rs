@@ -19,6 +19,7 @@ use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Key, Row};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableSchema};
+use crate::core::table::transform::ColumnRole;
 use crate::core::verify::request::query_timeout;
 use crate::mysql::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::error::Error;
@@ -161,6 +162,9 @@ impl ChunkReader {
     ) -> Result<Option<Key>, Error> {
         let Some(key) = &table.key else { return Ok(None) };
         for (mut condition, fixed) in key_range::search_conditions(table, key, low, high)? {
+            if table.column_with(ColumnRole::Origin).is_some() {
+                condition = format!("{condition} AND {}", filter_sql(table)?);
+            }
             let mut bound = None;
             // An index cannot supply the order of columns that it sorts in opposite directions, so each run of columns is searched
             // within the values that were found for the runs before it. Any key in the range is a correct bound.

@@ -170,7 +170,7 @@ impl TableSql {
             return self.row_condition(&image.row, check);
         }
         let mut condition = self.key_condition(&image.row)?;
-        let known: Vec<usize> = self.written.iter().copied().filter(|at| image.has(*at)).collect();
+        let known: Vec<usize> = self.compared().filter(|at| image.has(*at)).collect();
         let push = |sql: &mut String, at: usize, raw: Option<&[u8]>| {
             sql.push_str(" AND ");
             self.push_exact_match(sql, at, raw)

@@ -1,0 +1,291 @@
+//! Masked values, and the ways in which a real value could leave the source's site.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use data_encoding::HEXLOWER;
+use itertools::Itertools;
+use ring::hmac;
+
+use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
+use crate::support::cluster::TestCluster;
+use crate::support::peers::TestPeer;
+use crate::support::servers::start_series;
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+/// Occurs in every masked value.
+const MARKER: &str = "Q7MARKERQ7";
+/// Occurs in values without a mask, and shows that a search can find what was sent.
+const CONTROL: &str = "Q7CONTROLQ7";
+
+fn hash(key: &str, value: &str) -> String {
+    HEXLOWER.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), value.as_bytes()).as_ref())
+}
+
+/// Runs `peer secret set pii` on a peer's machine.
+fn set_key(cluster: &TestCluster, peer: &str, key: &str, uses: &str) {
+    let data = cluster.peers.peer(peer).data_dir();
+    let file = data.with_file_name("key.txt");
+    fs::write(&file, key).unwrap();
+    let endpoint = format!("127.0.0.1:{}", cluster.source.port);
+    let mut command = crate::support::peers::peer_command();
+    command.args(["secret", "set", "pii", "--for", &endpoint, "--use", uses, "--data-dir"]);
+    let output = command.arg(data).stdin(File::open(file).unwrap()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn users_rule(email: &str) -> String {
+    format!(
+        "[[tables]]\nschema = \"{{}}\"\ntable = \"users\"\nmask = {{ {email} = {{ hash = {{ secret = \"pii\" }} }}, \
+         phone = {{ keep_last = 2 }}, ssn = \"null\", name = {{ value = \"x\" }} }}\n[[tables]]\nschema = \"{{}}\"\n"
+    )
+}
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    let forms = [text.to_owned(), HEXLOWER.encode(text.as_bytes())];
+    let pattern = regex::bytes::RegexBuilder::new(&forms.join("|"))
+        .case_insensitive(true)
+        .build();
+    pattern.unwrap().is_match(bytes)
+}
+
+/// Returns the writable memory of a peer, through which every frame that it receives has passed.
+fn memory(peer: &TestPeer) -> Vec<u8> {
+    let memory = File::open(format!("/proc/{}/mem", peer.pid())).unwrap();
+    let mut bytes = Vec::new();
+    for line in fs::read_to_string(format!("/proc/{}/maps", peer.pid())).unwrap().lines() {
+        let Some((range, _)) = line.split_once(" rw") else { continue };
+        let (start, end) = range
+            .split('-')
+            .map(|hex| u64::from_str_radix(hex, 16).unwrap())
+            .collect_tuple()
+            .unwrap();
+        let mut region = vec![0; usize::try_from(end - start).unwrap()];
+        // The region may have been unmapped since it was listed.
+        if memory.read_exact_at(&mut region, start).is_ok() {
+            bytes.extend(region);
+        }
+    }
+    bytes
+}
+
+fn files(folder: &Path) -> Vec<u8> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: std::path::PathBuf| {
+        if path.is_dir() {
+            files(&path)
+        } else {
+            fs::read(path).unwrap_or_default()
+        }
+    };
+    paths.flat_map(read).collect()
+}
+
+fn assert_no_marker(cluster: &TestCluster, step: &str) {
+    let sink = cluster.peers.peer("bj-1");
+    let job = cluster.job.name.as_str();
+    let answers = [["status", job], ["conflicts", job], ["inspect", job], ["events", job]].map(|args| {
+        let output = sink.cli(&[&args[..], &["--json"]].concat());
+        [output.stdout, output.stderr].concat()
+    });
+    let memory = memory(sink);
+    assert!(contains(&memory, CONTROL), "{step}: the search finds nothing");
+    let target = target_rows(cluster, "SELECT * FROM {}.users").concat();
+    for (place, bytes) in [
+        ("memory", memory),
+        ("files", files(sink.data_dir().parent().unwrap())),
+        ("answers", answers.concat()),
+        ("target", target.into_bytes()),
+    ] {
+        assert!(
+            !contains(&bytes, MARKER) && !contains(&bytes, KEY),
+            "{step}: found in the {place}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_masked_value_never_reaches_the_other_site() {
+    let mut cluster = TestCluster::builder("masked").two_sites(1, 1).build();
+    let row = |id: u32| format!("({id}, '{MARKER}{id}', '{MARKER}{id:02}', '{MARKER}', '{MARKER}', '{CONTROL}')");
+    cluster.on_source(&[
+        "CREATE TABLE {}.users (id INT PRIMARY KEY, email VARCHAR(40) UNIQUE CHECK (email <> ''), phone VARCHAR(20), ssn TEXT, \
+         name VARCHAR(20) NOT NULL, city VARCHAR(20))",
+        &format!("INSERT INTO {{}}.users VALUES {}", (1..=50).map(row).join(", ")),
+    ]);
+    cluster.job.extra = cluster.expand(&users_rule("email"));
+    assert!(cluster.refusal(&["submit", &cluster.file()]).contains("--use mask"));
+    set_key(&cluster, "sh-1", KEY, "mask");
+    cluster.start_job();
+    let expected = |id: u32| {
+        format!(
+            "{id} {} **********{id:02} NULL x {CONTROL}",
+            hash(KEY, &format!("{MARKER}{id}"))
+        )
+    };
+    await_target(&cluster, "SELECT * FROM {}.users", &(1..=50).map(expected).collect_vec());
+    assert_no_marker(&cluster, "copy");
+
+    cluster.on_target(&["INSERT INTO {}.users (id, name) VALUES (51, 'local')"]);
+    cluster.on_source(&[
+        &format!("UPDATE {{}}.users SET ssn = '{MARKER}!' WHERE id = 1"),
+        &format!("SET binlog_row_image = MINIMAL; UPDATE {{}}.users SET name = '{MARKER}!' WHERE id = 2"),
+        &format!("INSERT INTO {{}}.users VALUES {}", row(51)),
+    ]);
+    cluster.await_status("the conflict", |status| {
+        status["errors"][0]["text"].to_string().contains("id = 51")
+    });
+    assert_no_marker(&cluster, "conflict");
+    cluster.cli(&["resolve", &cluster.job.name, "--keep", "source"]);
+    assert_equal(&cluster);
+
+    cluster.on_target(&[
+        "UPDATE {}.users SET email = 'damaged' WHERE id = 3",
+        "DELETE FROM {}.users WHERE id = 4",
+    ]);
+    let (differences, report) = verify(&cluster, &["--repair", "print"]);
+    assert_eq!(differences, ["users id=3 different", "users id=4 missing"]);
+    assert!(!contains(report.to_string().as_bytes(), MARKER));
+    assert_no_marker(&cluster, "verify");
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_target(&cluster, "SELECT * FROM {}.users", &(1..=51).map(expected).collect_vec());
+    assert_no_marker(&cluster, "resync");
+
+    // The job stops at a rename, and continues when the mask has the new name.
+    cluster.on_source(&[
+        "ALTER TABLE {}.users DROP CHECK users_chk_1, RENAME COLUMN email TO mail",
+        &format!("INSERT INTO {{}}.users VALUES {}", row(52)),
+    ]);
+    cluster.await_state("failed");
+    assert_no_marker(&cluster, "rename");
+    update_rules(&mut cluster, &users_rule("mail"));
+    cluster.job_command("restart");
+    let renamed = "SELECT id, mail, phone, ssn, name, city FROM {}.users";
+    await_target(&cluster, renamed, &(1..=52).map(expected).collect_vec());
+    assert_equal(&cluster);
+
+    // Another column takes the masked name, so the rule still fits the table.
+    cluster.on_source(&["ALTER TABLE {}.users CHANGE mail old_mail VARCHAR(40), ADD mail VARCHAR(40)"]);
+    cluster.await_failure("PEER1126");
+    cluster.cli(&["resync", &cluster.job.name, "--yes", "--new-position"]);
+    cluster.await_status("the resync is refused", |status| status["state"] == "failed");
+    assert_no_marker(&cluster, "exchange of names");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn table_renamed_to_a_rule_without_its_masks_stops_the_job() {
+    let rule = |table| format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nmask = {{ v = \"null\" }}\n");
+    let rest = "[[tables]]\nschema = \"{}\"\n";
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
+        "INSERT INTO {}.t VALUES (1, 'real')",
+    ];
+    let mut cluster = cluster_with("moved", &setup, &(rule("t") + rest));
+    cluster.start_job();
+    cluster.on_source(&["RENAME TABLE {}.t TO {}.t_old"]);
+    cluster.await_failure("PEER1126");
+    assert_eq!(target_rows(&cluster, "SHOW TABLES FROM {}"), ["t"]);
+    update_rules(&mut cluster, &(rule("/t|t_old/") + rest));
+    cluster.job_command("restart");
+    await_target(&cluster, "SELECT * FROM {}.t_old", &["1 NULL"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn changed_column_and_changed_key_are_hashed_again() {
+    let rule = "[[tables]]\nschema = \"{}\"\nmask = { v = { hash = { secret = \"pii\" } } }\n";
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(9))",
+        "CREATE TABLE {}.bag (v INT)",
+        "INSERT INTO {}.t VALUES (1, '007')",
+        "INSERT INTO {}.bag VALUES (7), (7), (NULL)",
+    ];
+    let cluster = cluster_with("rehash", &setup, rule);
+    set_key(&cluster, "one", KEY, "read");
+    assert!(cluster.refusal(&["submit", &cluster.file()]).contains("cannot be the key"));
+    set_key(&cluster, "one", KEY, "mask");
+    cluster.start_job();
+    await_target(&cluster, "SELECT v FROM {}.t", &[hash(KEY, "007")]);
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY v INT", "DELETE FROM {}.bag WHERE v = 7 LIMIT 1"]);
+    await_target(
+        &cluster,
+        "SELECT id, v FROM {}.t JOIN {}.bag USING (v)",
+        &[format!("1 {}", hash(KEY, "7"))],
+    );
+    assert_equal(&cluster);
+    cluster.on_target(&["INSERT INTO {}.bag VALUES (NULL)"]);
+    assert_eq!(verify(&cluster, &[]).0, ["bag  extra"]);
+
+    let other = KEY.to_uppercase();
+    set_key(&cluster, "one", &other, "mask");
+    cluster.job_command("restart");
+    cluster.await_state("streaming");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 8)"]);
+    cluster.await_failure("PEER1126");
+    assert_eq!(target_rows(&cluster, "SELECT v FROM {}.t"), [hash(KEY, "7")]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_target(&cluster, "SELECT v FROM {}.t", &[hash(&other, "7"), hash(&other, "8")]);
+    assert_equal(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p10_unfit_masks_are_refused_before_anything_is_written() {
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, u VARCHAR(9) UNIQUE, n INT NOT NULL, s CHAR(2), f DOUBLE, \
+                  e VARCHAR(9), upper_e VARCHAR(9) AS (UPPER(e)))";
+    let rule = "[[tables]]\nschema = \"{}\"\nadd = { f = { value = 1 } }\nmask = { id = { value = 1 }, u = { keep_last = 2 }, \
+                n = \"null\", s = { value = \"abc\" }, f = { keep_last = 1 }, e = \"null\" }\n";
+    let cluster = cluster_with("unfit", &[create], rule);
+    let refusal = cluster.refusal(&["submit", &cluster.file()]);
+    for found in [
+        "`id`, which is part of the key",
+        "duplicate values in the unique key `u`",
+        "does not fit `n`",
+        "does not fit `s`",
+        "does not fit `f`",
+        "`upper_e`, which is computed from",
+        "an added column `f`",
+    ] {
+        assert!(refusal.contains(found), "{found}: {refusal}");
+    }
+    let tables = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}'";
+    assert_eq!(cluster.target_number(tables), 0);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_unlogged_cascades_reach_tables_with_omitted_and_masked_columns() {
+    let mut cluster = TestCluster::builder("maskfk")
+        .source(start_series("8.0", "maskfk", &[]))
+        .one_peer()
+        .build();
+    cluster.on_source(&[
+        "CREATE TABLE {}.parent (secret TEXT, id INT PRIMARY KEY, name VARCHAR(9))",
+        "CREATE TABLE {}.child (id INT PRIMARY KEY, secret TEXT, parent INT, name VARCHAR(9), \
+         FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE ON UPDATE CASCADE)",
+        "INSERT INTO {}.parent VALUES ('s', 1, 'ann'), ('s', 2, 'bob')",
+        "INSERT INTO {}.child VALUES (1, 's', 1, 'cy'), (2, 's', 2, 'di')",
+    ]);
+    let rules = |masked: &str| {
+        format!(
+            "[[tables]]\nschema = \"{{}}\"\ntable = \"parent\"\ncolumns = [\"id\", \"name\"]\nmask = {{ name = {{ keep_last = 1 }} }}\n\
+             [[tables]]\nschema = \"{{}}\"\ntable = \"child\"\ncolumns = [\"id\", \"parent\", \"name\"]\nmask = {{ {masked} = \"null\" }}\n"
+        )
+    };
+    cluster.job.extra = cluster.expand(&rules("parent"));
+    assert!(cluster.refusal(&["submit", &cluster.file()]).contains("PEER1362"));
+    cluster.job.extra = cluster.expand(&rules("name"));
+    cluster.start_job();
+    await_settled(&cluster);
+    cluster.on_source(&[
+        "ALTER TABLE {}.child ADD later INT",
+        "DELETE FROM {}.parent WHERE id = 1",
+        "UPDATE {}.parent SET id = 3",
+    ]);
+    await_same(&cluster, "SELECT id, parent, NULL FROM {}.child", "SELECT * FROM {}.child");
+    assert_eq!(target_rows(&cluster, "SELECT * FROM {}.parent"), ["3 **b"]);
+    assert_equal(&cluster);
+}
