@@ -91,10 +91,19 @@ impl SecretError {
     /// Stable number of this kind of error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Missing { .. } | Self::NoMaskKey { .. } => ErrorCode::SecretMissing,
+            Self::Missing { .. } => ErrorCode::SecretMissing,
+            Self::NoMaskKey { .. } => ErrorCode::MaskKeyUnusable,
             Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
             Self::Forbidden { .. } => ErrorCode::SecretUseForbidden,
+        }
+    }
+
+    /// Says what the secret was needed for. `user` is the job's account on the database.
+    pub(crate) fn purpose(&self, user: &str) -> String {
+        match self {
+            Self::NoMaskKey { .. } => "mask key for the source".into(),
+            _ => format!("password for `{user}`"),
         }
     }
 

@@ -81,6 +81,7 @@ error_codes! {
     InvalidRowFilter = 1124,
     InvalidTransform = 1125,
     MaskAtRisk = 1126,
+    MaskKeyUnusable = 1127,
 
     // Transport
     ClusterKeyMismatch = 1201,

@@ -111,7 +111,9 @@ pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, secrets: impl IntoIterator<It
                 keys.insert(name, &known.text);
                 continue;
             }
-            Err(Error::Secret { reason, .. }) if !matches!(*reason, SecretError::Unusable { .. }) => reason.to_string(),
+            Err(Error::Secret { reason, .. }) if !matches!(*reason, SecretError::Unusable { .. }) => {
+                "this peer has no such secret for that server".to_owned()
+            }
             Err(error) => return Err(error),
         };
         let error = SecretError::NoMaskKey {

@@ -57,7 +57,7 @@ pub enum Error {
         message: Redactable,
     },
     /// This peer has no password that it is allowed to send to this database. Another peer may have such a password.
-    #[error("no password for `{user}` at `{address}`: {reason}")]
+    #[error("no {} at `{address}`: {reason}", reason.purpose(user))]
     Secret {
         /// `host:port`.
         address: String,

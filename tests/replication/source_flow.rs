@@ -406,7 +406,9 @@ async fn p13_decoded_frames_have_no_value_of_a_masked_column() {
         extra: format!("[[tables]]\nschema = \"{}\"\n{rule}\n", schema.base),
         ..JobFile::new("flowmask")
     };
-    let mut subscription = subscribe(parse_job(&job.text(&schema, &[])).unwrap(), Progress::default()).await;
+    let spec = parse_job(&job.text(&schema, &[])).unwrap();
+    accounts::grant_for_job(&spec);
+    let mut subscription = subscribe(spec, Progress::default()).await;
     let mut frames = format!("{:?}", [subscription.item().await, subscription.item().await]);
     frames += &format!("{:?}", subscription.chunk().await);
     let changes = [

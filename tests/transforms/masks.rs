@@ -145,7 +145,7 @@ fn p13_masked_value_never_reaches_the_other_site() {
         "UPDATE {}.users SET email = 'damaged' WHERE id = 3",
         "DELETE FROM {}.users WHERE id = 4",
     ]);
-    let (differences, report) = verify(&cluster, &["--repair", "print"]);
+    let (differences, report) = verify(&cluster, &["--repair", "dry"]);
     assert_eq!(differences, ["users id=3 different", "users id=4 missing"]);
     assert!(!contains(report.to_string().as_bytes(), MARKER));
     assert_no_marker(&cluster, "verify");
@@ -169,7 +169,7 @@ fn p13_masked_value_never_reaches_the_other_site() {
     // Another column takes the masked name, so the rule still fits the table.
     cluster.on_source(&["ALTER TABLE {}.users CHANGE mail old_mail VARCHAR(40), ADD mail VARCHAR(40)"]);
     cluster.await_failure("PEER1126");
-    cluster.cli(&["resync", &cluster.job.name, "--yes", "--new-position"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     cluster.await_status("the resync is refused", |status| status["state"] == "failed");
     assert_no_marker(&cluster, "exchange of names");
 }

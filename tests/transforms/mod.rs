@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{Server, servers};
-use crate::support::wait::until;
+use crate::support::wait::{has_applied, until};
 
 /// Builds a cluster of one peer whose job has these rules, and runs the statements on the source.
 fn cluster_with(name: &str, statements: &[&str], rules: &str) -> TestCluster {
@@ -69,9 +69,12 @@ fn await_same(cluster: &TestCluster, on_source: &str, on_target: &str) {
 
 /// Waits until the job has applied everything, and no table is being copied or resynchronized.
 fn await_settled(cluster: &TestCluster) {
-    cluster.cli(&["wait", &cluster.job.name, "--timeout", "60s"]);
+    let executed = cluster.runtime.block_on(cluster.source.executed());
     cluster.await_status("every table is complete", |status| {
-        status["state"] == "streaming" && status["caught_up"] == true && status["copy"]["tables_done"] == status["copy"]["tables"]
+        has_applied(status, &executed)
+            && status["state"] == "streaming"
+            && status["caught_up"] == true
+            && status["copy"]["tables_done"] == status["copy"]["tables"]
     });
 }
 

@@ -194,7 +194,7 @@ fn commit_time_follows_changes_and_is_never_compared() {
     await_target(&cluster, recent, &["1 é'\\u 0", "2 é'\\u 1", "4 é'\\u 1"]);
     assert_equal(&cluster);
     cluster.on_target(&["UPDATE {}.t SET region = 'us' WHERE id = 2"]);
-    assert_eq!(verify(&cluster, &["--repair", "print"]).0, ["t id=2 different"]);
+    assert_eq!(verify(&cluster, &["--repair", "dry"]).0, ["t id=2 different"]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     await_target(&cluster, recent, &["1 é'\\u 0", "2 é'\\u 1", "4 é'\\u 1"]);
 }
@@ -208,7 +208,7 @@ fn kafka_records_have_the_origin_in_their_key_and_masked_values() {
                               mask = { v = { keep_last = 1 } }";
     assert!(
         cluster
-            .refusal(&["submit", &cluster.kafka_job_file("query = true")])
+            .refusal(&["submit", &cluster.kafka_job_file("debezium.query = true")])
             .contains("real values")
     );
     cluster.start_kafka_job("");

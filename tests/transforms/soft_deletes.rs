@@ -82,7 +82,7 @@ fn p15_repairs_mark_extra_rows_and_keep_deleted_ones() {
     let repaired = ["1 1 deleted", "2 2 live", "3 3 deleted"];
 
     cluster.on_target(&damage);
-    let (differences, report) = verify(&cluster, &["--repair", "print"]);
+    let (differences, report) = verify(&cluster, &["--repair", "dry"]);
     assert_eq!(differences, ["t id=2 missing", "t id=3 extra"]);
     let named = report["tables"][0]["named"].as_array().unwrap();
     cluster.on_target(&named.iter().map(|row| row["statement"].as_str().unwrap()).collect_vec());
@@ -152,7 +152,7 @@ fn deletes_are_skipped_for_one_table_only() {
 fn two_way_replication_and_failback_refuse_transforms() {
     let mut cluster = cluster_with("oneway", &[CREATE], SOFT);
     cluster.start_job();
-    let refusal = cluster.refusal(&["switch", &cluster.job.name, "--yes"]);
+    let refusal = cluster.refusal(&["switch", &cluster.job.name]);
     assert!(refusal.contains("cannot be restored from the target"), "{refusal}");
     cluster.job.sink = "loop = \"guard\"\n".into();
     let refusal = cluster.refusal(&["submit", "--update", &cluster.file()]);

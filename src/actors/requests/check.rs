@@ -383,7 +383,7 @@ impl CheckRun<'_> {
             .flat_map(|answered| answered.report.source_lost.iter().chain(&answered.report.target_lost));
         if let Some(forbidden) = lost
             .map(|lost| &lost.fault)
-            .find(|fault| fault.code == ErrorCode::SecretUseForbidden)
+            .find(|fault| matches!(fault.code, ErrorCode::SecretUseForbidden | ErrorCode::MaskKeyUnusable))
         {
             self.checks.add(side, &name, [Finding::from_fault(forbidden.clone())]);
             return None;

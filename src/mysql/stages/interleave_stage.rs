@@ -122,9 +122,9 @@ struct InterleaveStage {
     is_over: bool,
     /// The running lookup for a change of scope; `None` if the scope is unchanged or the lookup has finished.
     lookup: Option<BoxFuture<'static, Result<ScopeLookup, Error>>>,
-    /// Whether new transactions must wait until the scope lookup is done. This is set when a table is to be copied again or a new
-    /// stream is to drop a table from the job, because the table's next change may not match the target. It is also set when the
-    /// previous lookup expired during a long transaction.
+    /// Whether new transactions must wait until the scope lookup is done. This is set in a new stream, and when a table is to be
+    /// copied again, because the table's next change may not match the target. It is also set when the previous lookup expired during
+    /// a long transaction.
     awaits_lookup: bool,
     /// The result of a finished scope lookup. It is applied once the open transaction has ended.
     found: Option<ScopeLookup>,
@@ -265,9 +265,8 @@ impl InterleaveStage {
         Ok(())
     }
 
-    /// Starts a scope lookup if the job's table selection has changed. If a table is leaving the job, or the parent of a
-    /// cascading foreign key is joining it, a new stream waits for the lookup first, because that table may have caused the
-    /// previous stream to fail.
+    /// Starts a scope lookup if the job's table selection has changed. A new stream waits for the lookup first, because the old
+    /// selection may have caused the previous stream to fail.
     fn follow_scope(&mut self, is_beginning: bool) {
         let InterleaveArgs {
             spec,
@@ -281,14 +280,8 @@ impl InterleaveStage {
         let next = next_scope.borrow_and_update().clone();
         (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
         if let Some(next) = next.filter(|next| **next != scope) {
-            let is_awaited = |effect| effect == ScopeEffect::CopiedAgain || is_beginning && effect == ScopeEffect::Leaves;
-            let gains_parent = |table: &TableSchema| {
-                let mut cascades = table.cascades.iter();
-                is_beginning && cascades.any(|cascade| scope.effect(&next, &cascade.parent) == Some(ScopeEffect::Comes))
-            };
-            self.awaits_lookup = tables
-                .iter()
-                .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited) || gains_parent(table));
+            let is_copied_again = |table: &TableSchema| scope.effect(&next, &table.name) == Some(ScopeEffect::CopiedAgain);
+            self.awaits_lookup = is_beginning || tables.iter().any(is_copied_again);
             let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
             let lookup = ScopeLookup::begin(
                 spec.clone(),

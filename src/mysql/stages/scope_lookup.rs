@@ -13,6 +13,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::schema::compare::is_unchanged;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::mask_guard;
+use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::schema_change::Replacement;
@@ -95,8 +96,12 @@ impl ScopeLookup {
     /// `CREATE` or `RENAME` and so lacks its definition.
     pub async fn required_position(&mut self) -> Result<Option<TransactionSet>, Error> {
         let scope = self.spec.scope();
+        let [old, new] = [&self.before, &scope].map(JobScope::selector);
+        let transforms = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.rule?.transforms);
         let is_ahead = |name: &TableName| {
             self.before.effect(&scope, name) == Some(ScopeEffect::CopiedAgain)
+                // The stream must not reach the table under its old masks.
+                && transforms(&old, name) == transforms(&new, name)
                 && self.known.iter().all(|table| table.name != *name)
         };
         let AffectedTables { copied, leaving } = &self.concerned;
