@@ -38,6 +38,8 @@ const STORED: [&str; 11] = [
     "Count",
 ];
 const NOMAD_PRIORITY: i64 = 50;
+/// DTLE's web page places tasks by this attribute. No peer has the ID of a Nomad node.
+const NODE_ID: &str = "${node.unique.id}";
 
 /// The two tasks of a job.
 pub(super) struct DtleTasks<'a> {
@@ -61,18 +63,33 @@ pub(super) struct PlacementRules {
 impl PlacementRules {
     fn read(&mut self, fields: &mut Fields<'_>, conversion: &mut Conversion) {
         for mut block in fields.blocks("Constraints", conversion) {
-            self.constraints
-                .extend(condition(&mut block, conversion).map(|value| AtLine { value, line: block.line }));
+            match condition(&mut block, conversion) {
+                Some(test) if test.attribute == NODE_ID => conversion.refuse(
+                    block.line,
+                    NODE_ID,
+                    "a Nomad node ID, but peers do not have Nomad node IDs",
+                    "use ${node.unique.name} with the name of a peer",
+                ),
+                test => self.constraints.extend(test.map(|value| AtLine { value, line: block.line })),
+            }
             block.refuse_rest(conversion);
         }
         for mut block in fields.blocks("Affinities", conversion) {
             let weight = block
                 .number("Weight", conversion)
                 .map_or(50, |weight| i32::try_from(weight.value).unwrap_or(i32::MAX));
-            self.affinities.extend(condition(&mut block, conversion).map(|test| AtLine {
-                value: Affinity { test, weight },
-                line: block.line,
-            }));
+            match condition(&mut block, conversion) {
+                Some(test) if test.attribute == NODE_ID => conversion.ignore(
+                    block.line,
+                    NODE_ID,
+                    "has no effect, because peers do not have Nomad node IDs; to prefer a peer, use ${node.unique.name} with its \
+                     name",
+                ),
+                test => self.affinities.extend(test.map(|test| AtLine {
+                    value: Affinity { test, weight },
+                    line: block.line,
+                })),
+            }
             block.refuse_rest(conversion);
         }
         for mut block in fields.blocks("Spreads", conversion) {
@@ -117,14 +134,6 @@ fn condition(block: &mut Fields<'_>, conversion: &mut Conversion) -> Option<Cons
     if attribute.starts_with("${attr.driver.dtle") {
         conversion.ignore(block.line, &attribute, "has no effect, because every peer can run a job");
         return None;
-    }
-    if attribute == "${node.unique.id}" {
-        conversion.refuse(
-            block.line,
-            &attribute,
-            "a Nomad node ID, but peers do not have Nomad node IDs",
-            "use ${node.unique.name} with the name of a peer",
-        );
     }
     Some(Constraint {
         attribute,

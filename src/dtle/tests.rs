@@ -188,6 +188,20 @@ fn unsupported_option_is_reported_with_line() {
 }
 
 #[test]
+fn node_id_is_ignored_in_an_affinity_but_refused_in_a_constraint() {
+    let pinned = with("").replace("node.datacenter", "node.unique.id");
+    assert!(refusal(&pinned).contains("`${node.unique.id}` at line 20"));
+
+    let job = imported(&pinned.replace("constraint {", "affinity {"));
+    let objects: Vec<_> = job.notes.iter().map(|note| note.object.as_str()).collect();
+    assert_eq!(objects, ["`${node.unique.id}` at line 20"]);
+    assert!(job.spec.sink.preferences.is_empty() && job.spec.sink.constraints.is_empty());
+
+    let by_site = imported(&with("").replace("constraint {", "affinity {"));
+    assert_eq!(by_site.spec.sink.preferences.affinities.len(), 1);
+}
+
+#[test]
 fn job_on_one_line_is_reported_without_line_numbers() {
     let sent = OLDER_JSON.replace('\n', " ");
     let tuned = imported(&sent.replace("\"Gtid\": \"\"", "\"ChunkSize\": 5"));
