@@ -44,12 +44,15 @@ pub enum SecretCommand {
         /// A file that contains the password, instead of a prompt
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// A client certificate in PEM format, for an account with REQUIRE X509 [default: none, or the current setting]
+        /// A client certificate in PEM format, for REQUIRE X509 or for Kafka with mutual TLS [default: none, or the current setting]
         #[arg(long, value_name = "FILE", requires = "client_key")]
         client_cert: Option<PathBuf>,
         /// The private key of that certificate
         #[arg(long, value_name = "FILE", requires = "client_cert")]
         client_key: Option<PathBuf>,
+        /// Store only the client certificate, for Kafka brokers that need no SASL login
+        #[arg(long, requires = "client_cert", conflicts_with = "password_file")]
+        no_password: bool,
         /// Where the peer is.
         #[command(flatten)]
         place: SecretLocation,
@@ -117,6 +120,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             password_file,
             client_cert,
             client_key,
+            no_password,
             place,
         } => {
             let store = store(place)?;
@@ -130,6 +134,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             let endpoints = endpoints.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
             let password = match password_file {
                 Some(path) => NewPassword::File(absolute(path)?),
+                None if *no_password => NewPassword::Text(String::new()),
                 None => NewPassword::Text(read_password(name)?),
             };
             let certificates = match certificates.as_slice() {
@@ -169,7 +174,8 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 }
             });
             let file = written.map_err(|error| refuse(name, &error))?;
-            print_result(name, &endpoints, &certificates, &file, is_json);
+            let key = if *no_password { "client_certificate" } else { "password" };
+            print_result(name, key, &endpoints, &certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::Allow {
@@ -201,7 +207,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 ));
             }
             let file = store.trust(name, &certificates).map_err(|error| refuse(name, &error))?;
-            print_result(name, &endpoints, &certificates, &file, is_json);
+            print_result(name, "password", &endpoints, &certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::List { place } => {
@@ -218,14 +224,15 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
     }
 }
 
-fn print_result(name: &str, endpoints: &[String], certificates: &[String], file: &Path, is_json: bool) {
+/// `key` is the setting of a job file that refers to the secret.
+fn print_result(name: &str, key: &str, endpoints: &[String], certificates: &[String], file: &Path, is_json: bool) {
     if is_json {
         let summary = serde_json::json!({ "name": name, "endpoints": endpoints, "certificates": certificates, "file": file });
         return terminal::print_line(&summary.to_string());
     }
     terminal::print_line(&file.display().to_string());
     terminal::eprint_line(&format!(
-        "for {}; in the job: password = {{ secret = \"{name}\" }}",
+        "for {}; in the job: {key} = {{ secret = \"{name}\" }}",
         endpoints.join(", ")
     ));
 }

@@ -165,20 +165,29 @@ pub(crate) fn password(section: &Section<'_, '_>, faults: &mut FaultList) -> Opt
     };
     match node.get_ref() {
         DeValue::String(text) => Some(Secret::Text(text.to_string())),
-        DeValue::Table(_) => {
-            let table = Section::new(section.full_key("password"), node, &["secret"], faults);
-            let name = table.required_text("secret", "orders-src", faults)?;
-            if secrets::is_name(&name.value) {
-                return Some(Secret::Named(name.value));
-            }
-            faults.invalid_escaped(&name, secrets::NAME_FORM, FIX);
-            None
-        }
+        DeValue::Table(_) => named_secret(section, "password", "orders-src", faults),
         _ => {
             faults.wrong_type(&section.full_key("password"), node, EXPECTED, FIX);
             None
         }
     }
+}
+
+/// Reads `key = { secret = "NAME" }`. `example` is the name that a fault suggests.
+pub(crate) fn named_secret(section: &Section<'_, '_>, key: &str, example: &str, faults: &mut FaultList) -> Option<Secret> {
+    let node = section.node(key)?;
+    let fix = format!("{key} = {{ secret = \"{example}\" }}");
+    if !node.get_ref().is_table() {
+        faults.wrong_type(&section.full_key(key), node, "{ secret = \"NAME\" }", &fix);
+        return None;
+    }
+    let table = Section::new(section.full_key(key), node, &["secret"], faults);
+    let name = table.required_text("secret", example, faults)?;
+    if secrets::is_name(&name.value) {
+        return Some(Secret::Named(name.value));
+    }
+    faults.invalid_escaped(&name, secrets::NAME_FORM, &fix);
+    None
 }
 
 /// The settings for verifying the server's identity.

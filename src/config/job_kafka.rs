@@ -4,14 +4,14 @@
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
-use crate::config::job_endpoint::{CA_EXAMPLE, PEM_BEGIN, address_list, ca_fix, password};
+use crate::config::job_endpoint::{CA_EXAMPLE, PEM_BEGIN, address_list, ca_fix, named_secret, password};
 use crate::config::job_format::{self, record_spec};
 use crate::config::job_placement::{constraints, preferences};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
 use crate::core::job::spec::{DatabaseSpec, SinkSpec, SinkTaskSpec, TlsMode};
 use crate::core::size::{TIME_FORM, parse_time_ms};
 
-const KEYS: [&str; 16] = [
+const KEYS: [&str; 17] = [
     "kind",
     "brokers",
     "user",
@@ -19,6 +19,7 @@ const KEYS: [&str; 16] = [
     "sasl",
     "tls",
     "ca",
+    "client_certificate",
     "meta_topic",
     "transactional_id_prefix",
     "transaction_timeout",
@@ -103,12 +104,13 @@ pub(crate) fn sink(root: &Section<'_, '_>, job: &str, faults: &mut FaultList) ->
     })
 }
 
-/// Reads the login and TLS settings. If the job sets a user or a CA, the brokers' certificates are verified by default.
+/// Reads the login and TLS settings. If the job sets a user, a client certificate or a CA, the brokers' certificates are verified by default.
 fn endpoint(section: &Section<'_, '_>, broker: Option<&(String, u16)>, faults: &mut FaultList) -> Option<DatabaseSpec> {
     let has_login = ["user", "password", "sasl"].iter().any(|key| section.node(key).is_some());
     let user = has_login.then(|| section.required_text("user", "peer", faults)).flatten();
     let ca = section.text("ca", CA_EXAMPLE, faults);
-    let usual = if has_login || ca.is_some() {
+    let certificate = section.node("client_certificate");
+    let usual = if has_login || certificate.is_some() || ca.is_some() {
         TlsMode::VerifyIdentity
     } else {
         TlsMode::Disabled
@@ -129,9 +131,34 @@ fn endpoint(section: &Section<'_, '_>, broker: Option<&(String, u16)>, faults: &
         ),
         _ => {}
     }
+    match certificate.map(|node| (section.full_key("client_certificate"), node.span().start)) {
+        Some((key, at)) if has_login => faults.value_at(
+            &key,
+            at,
+            "`client_certificate` together with a SASL login",
+            "one secret for both the password and the certificate",
+            "remove `client_certificate`, and add the certificate to the password's secret with `peer secret set NAME --for \
+             HOST:PORT --client-cert FILE --client-key FILE`",
+        ),
+        Some((key, at)) if tls == TlsMode::Disabled => {
+            faults.value_at(
+                &key,
+                at,
+                "`client_certificate` without TLS",
+                "a TLS connection",
+                "remove `tls`",
+            );
+        }
+        _ => {}
+    }
+    // A sink has one secret, so placement and the secret's policy treat a certificate exactly like a password.
+    let secret = match certificate {
+        Some(_) => named_secret(section, "client_certificate", "kafka", faults),
+        None => password(section, faults),
+    };
     let (host, port) = broker?.clone();
     Some(DatabaseSpec {
-        password: password(section, faults)?,
+        password: secret?,
         host,
         port,
         user: user.map(|user| user.value).unwrap_or_default(),

@@ -4,6 +4,7 @@ use super::*;
 use crate::config::fault_list::tests::lines;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlAction;
+use crate::core::job::job_file::JobFile;
 use crate::core::job::spec::{ExistingTable, Secret, StartPoint, TlsMode};
 use crate::core::stream::schema_change::DdlKind;
 
@@ -163,6 +164,24 @@ fn empty_file_lists_missing_keys() {
     let found = faults("");
     for key in ["name", "source.host", "source.user", "sink.host", "sink.user"] {
         assert!(found.contains(&format!("PEER1105 `{key}` | nothing")), "{key} in {found:?}");
+    }
+}
+
+#[test]
+fn kafka_client_certificate_is_a_secret_and_never_a_path() {
+    let job = "name = 'a'\n[source]\nhost = 'h'\nuser = 'u'\n[sink]\nkind = 'kafka'\nbrokers = ['k:1']\nclient_certificate = ";
+    let spec = parse_job(&format!("{job}{{ secret = 'k' }}")).expect("is valid");
+    assert_eq!(spec.sink.endpoint().certificate_secret(), Some("k"));
+    assert_eq!(spec.sink.endpoint().tls, TlsMode::VerifyIdentity);
+    assert_eq!(parse_job(&JobFile::new(&spec).render().0), Ok(spec));
+    for (rest, words) in [
+        ("'client.pem'", "a value of type string"),
+        ("{ secret = '../client' }", "`../client`"),
+        ("{ secret = 'k' }\nuser = 'u'", "together with a SASL login"),
+        ("{ secret = 'k' }\ntls = 'disabled'", "without TLS"),
+    ] {
+        let faults = parse_job(&format!("{job}{rest}")).expect_err(rest).to_string();
+        assert!(faults.contains(words), "{faults}");
     }
 }
 
@@ -533,7 +552,7 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
         kafka,
     ] {
         let spec = parse_job(text).unwrap_or_else(|faults| panic!("{faults}"));
-        let printed = crate::core::job::job_file::JobFile::new(&spec).render().0;
+        let printed = JobFile::new(&spec).render().0;
         assert_eq!(parse_job(&printed), Ok(spec), "{printed}");
     }
 }

@@ -19,13 +19,19 @@ use crate::mysql::credentials::{Credentials, credentials_of};
 /// The secret is not bound to these brokers, or no broker accepts the connection.
 pub(crate) async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
     let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
+    let credentials = credentials(sink)?;
     let settings = ClientSettings {
         brokers: sink.brokers().iter().map(address).collect(),
         tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
             ca_pem: tls_ca.clone(),
             verifies: *tls != TlsMode::Required,
+            identity_pem: credentials.client_identity.clone(),
         }),
-        login: if user.is_empty() { None } else { Some(login(sink)?) },
+        login: if user.is_empty() {
+            None
+        } else {
+            Some(login(sink, credentials)?)
+        },
     };
     Ok(KafkaClient::connect(settings).await?)
 }
@@ -39,16 +45,23 @@ pub(super) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
     }
 }
 
-/// Returns the SASL credentials. If the password comes from a secret, that secret must be bound to every bootstrap broker.
-fn login(sink: &KafkaSink) -> Result<SaslLogin, KafkaError> {
+/// Returns the password and the client certificate. If they come from a secret, that secret must be bound to every bootstrap broker.
+fn credentials(sink: &KafkaSink) -> Result<Credentials, KafkaError> {
     let credentials = credentials_of(&sink.endpoint)?;
     for broker in &sink.other_brokers {
         credentials_of(&sink.endpoint.at(broker))?;
     }
     let is_pinned_ca = sink.endpoint.tls_ca.is_some() && may_receive_password(&sink.endpoint, &credentials);
     if credentials.is_pinned() && !is_pinned_ca {
-        return Err(KafkaError::UnprovenBrokers);
+        return Err(KafkaError::UnpinnedCa);
     }
+    match sink.endpoint.certificate_secret() {
+        Some(name) if credentials.client_identity.is_none() => Err(KafkaError::NoClientCertificate(name.to_owned())),
+        _ => Ok(credentials),
+    }
+}
+
+fn login(sink: &KafkaSink, credentials: Credentials) -> Result<SaslLogin, KafkaError> {
     let mechanism = match sink.sasl {
         SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
         SaslMechanism::Plain => "PLAIN",

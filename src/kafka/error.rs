@@ -17,6 +17,10 @@ use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
 use crate::mysql;
 
+const CLIENT_CERTIFICATE_FIX: &str = "on each machine that may run the sink, run `peer secret set NAME --for BROKER --use write \
+    --client-cert FILE --client-key FILE --no-password`, and set client_certificate = { secret = \"NAME\" } under [sink]. If the \
+    job has a `user`, omit --no-password, and name the secret in `password` instead";
+
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaError {
     #[error(transparent)]
@@ -28,6 +32,11 @@ pub enum KafkaError {
     /// was opened.
     #[error("SASL PLAIN would send a secret's password to brokers that this machine has not verified")]
     UnprovenBrokers,
+    #[error("the job's secret pins a CA, and the job does not verify the brokers with that CA")]
+    UnpinnedCa,
+    /// The secret that the job names as `client_certificate` has only a password.
+    #[error("secret `{0}` has no client certificate")]
+    NoClientCertificate(String),
     /// A topic is missing or unsuitable. Nothing was written to it.
     #[error("{found}")]
     Topic {
@@ -91,6 +100,19 @@ impl KafkaError {
                 "tls = \"verify-identity\", with either a public CA or a `ca` that is pinned in the secret",
                 "use sasl = \"scram-sha-512\", or pass the SHA-256 fingerprint of the CA's certificate to `peer secret set` with \
                  --certificate",
+            ),
+            Self::UnpinnedCa => fault(
+                ErrorCode::KafkaLoginRefused,
+                "Kafka",
+                "tls = \"verify-identity\", with a `ca` that is pinned in the secret",
+                "set `ca` under [sink] to the pinned CA, or pass the SHA-256 fingerprint of the job's CA to `peer secret set` with \
+                 --certificate",
+            ),
+            Self::NoClientCertificate(_) => fault(
+                ErrorCode::KafkaLoginRefused,
+                "Kafka",
+                "a secret with a certificate and its private key",
+                CLIENT_CERTIFICATE_FIX,
             ),
             Self::Topic { name, fix, .. } => fault(
                 ErrorCode::KafkaTopic,
@@ -164,7 +186,15 @@ impl KafkaError {
     fn is_denied(&self) -> bool {
         matches!(
             self,
-            Self::UnprovenBrokers | Self::Client(ClientError::LoginRefused(_) | ClientError::Tls(_) | ClientError::Denied(_))
+            Self::UnprovenBrokers
+                | Self::UnpinnedCa
+                | Self::NoClientCertificate(_)
+                | Self::Client(
+                    ClientError::LoginRefused(_)
+                        | ClientError::Tls(_)
+                        | ClientError::ClientCertificate(_)
+                        | ClientError::Denied(_)
+                )
         )
     }
 }
@@ -186,6 +216,11 @@ fn advice(error: &ClientError) -> (ErrorCode, &'static str, &'static str) {
             ErrorCode::KafkaLoginRefused,
             "a TLS connection with a trusted certificate",
             "check `tls` and `ca` under [sink], and the port",
+        ),
+        ClientError::ClientCertificate(_) => (
+            ErrorCode::KafkaLoginRefused,
+            "a valid client certificate from a CA that the brokers trust",
+            CLIENT_CERTIFICATE_FIX,
         ),
         ClientError::Denied(_) => (
             ErrorCode::KafkaNotAuthorized,

@@ -1,17 +1,43 @@
 //! What an operator does with a job that writes to Kafka: topics, logins, rights, updates.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::LIMIT;
 use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
+/// Offsets of the broker's listeners from its plaintext port.
+const SASL: u16 = 2;
+const MUTUAL_TLS: u16 = 3;
+
 fn with_login(cluster: &mut TestCluster, login: &str) {
+    with_listener(cluster, SASL, login);
+}
+
+fn with_listener(cluster: &mut TestCluster, listener: u16, login: &str) {
     let ca = std::fs::read_to_string(cluster.broker().folder.join("ca.pem")).unwrap();
     cluster.job.sink = format!(
         "brokers = [\"127.0.0.1:{}\"]\nca = \"\"\"{ca}\"\"\"\n{login}",
-        cluster.broker().port + 2
+        cluster.broker().port + listener
     );
+}
+
+/// Runs `peer secret set kafka` for a listener, with the files `CERTIFICATE.crt` and `KEY.key` of the broker's folder.
+fn set_certificate(cluster: &TestCluster, listener: u16, (certificate, key): (&str, &str), flags: &[&str]) {
+    let broker = cluster.broker();
+    let peer = cluster.peers.any();
+    let endpoint = format!("127.0.0.1:{}", broker.port + listener);
+    let mut command = peer.command(&["secret", "set", "kafka", "--for", &endpoint]);
+    command.arg("--data-dir").arg(peer.data_dir());
+    command
+        .arg("--client-cert")
+        .arg(broker.folder.join(format!("{certificate}.crt")));
+    command.arg("--client-key").arg(broker.folder.join(format!("{key}.key")));
+    let output = command.args(flags).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 fn refusal(cluster: &TestCluster, words: &[&str], code: &str) -> String {
@@ -69,6 +95,69 @@ fn job_cannot_send_a_secret_in_plaintext_to_arbitrary_brokers() {
     cluster
         .try_cli(&["check", &cluster.kafka_job_file("sasl = \"scram-sha-256\"")])
         .unwrap();
+}
+
+const CERTIFICATE_LOGIN: &str = "client_certificate = { secret = \"kafka\" }";
+const CERTIFICATE_ONLY: [&str; 3] = ["--no-password", "--use", "write"];
+
+#[test]
+#[ignore = "needs Kafka"]
+fn mutual_tls_needs_a_certificate_that_the_broker_trusts() {
+    let mut cluster = TestCluster::builder("mutual").kafka(Broker::shared()).build();
+    let assert_refused = |cluster: &TestCluster| {
+        let text = refusal(cluster, &["submit", &cluster.kafka_job_file("")], "PEER1502");
+        assert!(text.contains("--client-cert"), "{text}");
+    };
+    with_listener(&mut cluster, MUTUAL_TLS, "");
+    assert_refused(&cluster);
+    with_listener(&mut cluster, MUTUAL_TLS, CERTIFICATE_LOGIN);
+    for files in [("untrusted", "untrusted"), ("client", "untrusted")] {
+        set_certificate(&cluster, MUTUAL_TLS, files, &CERTIFICATE_ONLY);
+        assert_refused(&cluster);
+    }
+    set_certificate(&cluster, MUTUAL_TLS, ("client", "client"), &CERTIFICATE_ONLY);
+    cluster.insert_rows(1, 3);
+    cluster.start_kafka_job("");
+    cluster.insert_rows(4, 5);
+    cluster.await_consumer_equal();
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn sasl_login_presents_the_certificate_of_its_secret() {
+    let mut cluster = TestCluster::builder("saslcert").kafka(Broker::shared()).build();
+    let password = cluster.peers.any().data_dir().join("password");
+    std::fs::write(&password, "secret").unwrap();
+    std::fs::set_permissions(&password, Permissions::from_mode(0o600)).unwrap();
+    let flags = ["--use", "write", "--password-file", password.to_str().unwrap()];
+    with_login(&mut cluster, "user = \"peer\"\npassword = { secret = \"kafka\" }");
+    let file = cluster.kafka_job_file("");
+    set_certificate(&cluster, SASL, ("untrusted", "untrusted"), &flags);
+    refusal(&cluster, &["submit", &file], "--client-cert");
+    set_certificate(&cluster, SASL, ("client", "client"), &flags);
+    cluster.cli(&["submit", &file]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p13_client_certificate_is_used_only_as_its_secret_allows() {
+    let mut cluster = TestCluster::builder("certuse").kafka(Broker::shared()).build();
+    with_listener(&mut cluster, MUTUAL_TLS, CERTIFICATE_LOGIN);
+    let file = cluster.kafka_job_file("");
+    let other_ca = format!("sha256:{}", "0".repeat(64));
+    for (listener, flags, words) in [
+        (SASL, &["--use", "write"][..], "is not bound to"),
+        (MUTUAL_TLS, &["--use", "read"], "PEER2089"),
+        (MUTUAL_TLS, &["--use", "write", "--certificate", &other_ca], "pins a CA"),
+    ] {
+        set_certificate(
+            &cluster,
+            listener,
+            ("client", "client"),
+            &[flags, &["--no-password"]].concat(),
+        );
+        refusal(&cluster, &["check", &file], words);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::support::guard;
 #[derive(Clone)]
 pub struct Broker {
     pub folder: PathBuf,
-    /// The listener without a login. The one with TLS and SASL is two ports further.
+    /// The listener without a login. The one with TLS and SASL is two ports further, and the one with mutual TLS three.
     pub port: u16,
 }
 

@@ -194,6 +194,9 @@ impl JobFile {
         self.key_if("user", &database.user, !database.user.is_empty());
         match &database.password {
             Secret::Text(text) => self.key_if("password", REDACTED, !text.is_empty()),
+            Secret::Named(name) if database.certificate_secret().is_some() => {
+                self.key("client_certificate", json!({ "secret": name }));
+            }
             Secret::Named(name) => self.key("password", json!({ "secret": name })),
         }
         self.key_if(
@@ -297,7 +300,7 @@ impl JobFile {
         let has_login = !sink.endpoint.user.is_empty();
         self.key("kind", "kafka");
         self.key("brokers", sink.brokers().iter().map(address).collect::<Vec<_>>());
-        let is_verified = has_login || sink.endpoint.tls_ca.is_some();
+        let is_verified = has_login || sink.endpoint.certificate_secret().is_some() || sink.endpoint.tls_ca.is_some();
         self.login(
             &sink.endpoint,
             if is_verified {

@@ -406,6 +406,14 @@ pub(crate) fn address(database: &DatabaseSpec) -> String {
 }
 
 impl DatabaseSpec {
+    /// Returns the secret that holds a Kafka sink's `client_certificate`. Such a sink has a secret, but no user.
+    pub(crate) fn certificate_secret(&self) -> Option<&str> {
+        match &self.password {
+            Secret::Named(name) if self.user.is_empty() => Some(name),
+            _ => None,
+        }
+    }
+
     /// Returns the name of the database group that `host` refers to; `None` if `host` is an ordinary host name.
     pub fn group(&self) -> Option<&str> {
         self.host.strip_prefix(GROUP_PREFIX)

@@ -21,9 +21,12 @@ pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>
 
 /// Returns the commands that grant the job's Kafka user the minimum permissions that it needs.
 pub(crate) fn acl_commands(sink: &KafkaSink) -> Vec<String> {
-    let user = Some(sink.endpoint.user.as_str())
-        .filter(|user| !user.is_empty())
-        .unwrap_or("ANONYMOUS");
+    let user = match sink.endpoint.user.as_str() {
+        // Only the machines that hold the secret know the certificate.
+        "" if sink.endpoint.certificate_secret().is_some() => "<certificate subject>",
+        "" => "ANONYMOUS",
+        user => user,
+    };
     let allow = format!(
         "{} --add --allow-principal {} --operation Write",
         tool("acls", sink),

@@ -44,12 +44,14 @@ pub struct ClientSettings {
     pub login: Option<SaslLogin>,
 }
 
-/// How broker certificates are verified.
-#[derive(Clone, Debug)]
+/// How broker certificates are verified, and which certificate the client presents.
+#[derive(Clone)]
 pub struct ClientTls {
     /// The trusted CAs; `None` if the public ones are trusted.
     pub ca_pem: Option<String>,
     pub verifies: bool,
+    /// A client certificate with its private key, as PEM. It is never printed.
+    pub identity_pem: Option<String>,
 }
 
 #[derive(Clone)]
@@ -357,11 +359,23 @@ impl ClientSettings {
 
 impl ClientTls {
     fn to_config(&self) -> TlsConfig {
-        match &self.ca_pem {
+        let config = match &self.ca_pem {
             _ if !self.verifies => TlsConfig::insecure(),
             Some(pem) => TlsConfig::new().with_ca_cert_pem(pem.as_bytes()),
             None => TlsConfig::new(),
+        };
+        match &self.identity_pem {
+            Some(pem) => config.with_client_cert_pem(pem.as_bytes(), pem.as_bytes().to_vec()),
+            None => config,
         }
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls")
+            .field("verifies", &self.verifies)
+            .finish_non_exhaustive()
     }
 }
 

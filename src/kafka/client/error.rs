@@ -21,6 +21,9 @@ pub enum ClientError {
     /// The TLS handshake failed, or the CA cannot be read.
     #[error("{0}")]
     Tls(Redactable),
+    /// The broker requires a client certificate and got none, or the certificate is rejected or unusable.
+    #[error("{0}")]
+    ClientCertificate(Redactable),
     /// The user lacks an ACL.
     #[error("{0}")]
     Denied(Redactable),
@@ -74,6 +77,7 @@ impl ClientError {
         let (Self::Unreachable(text)
         | Self::LoginRefused(text)
         | Self::Tls(text)
+        | Self::ClientCertificate(text)
         | Self::Denied(text)
         | Self::Fenced(text)
         | Self::Refused(text)
@@ -108,6 +112,7 @@ fn message_of(error: &KrafkaError) -> Redactable {
 /// reason why its version is pinned.
 fn variant_of(error: &KrafkaError) -> Variant {
     match error {
+        _ if is_about_client_certificate(error) => ClientError::ClientCertificate,
         KrafkaError::Network(_) | KrafkaError::Timeout { .. } => ClientError::Unreachable,
         KrafkaError::Auth { message, .. } if message.contains("TLS handshake") => ClientError::Tls,
         KrafkaError::Auth { .. } => ClientError::LoginRefused,
@@ -123,6 +128,14 @@ fn variant_of(error: &KrafkaError) -> Variant {
         }
         _ => ClientError::Uncertain,
     }
+}
+
+/// Whether the broker answered with a TLS alert about the client's certificate, or the certificate does not match its key. In TLS 1.3
+/// the alert arrives after the handshake, so the library reports it as a network error.
+fn is_about_client_certificate(error: &KrafkaError) -> bool {
+    let text = error.to_string();
+    let alert = text.split_once("received fatal alert: ").map(|(_, alert)| alert);
+    alert.is_some_and(|alert| alert.contains("Certificate") || alert.contains("UnknownCA")) || text.contains("set client auth")
 }
 
 fn variant_of_code(is_answered: impl Fn(ErrorCode) -> bool) -> Variant {
