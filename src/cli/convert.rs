@@ -22,7 +22,7 @@ use crate::commands::error::CommandError;
 use crate::core::job::spec::{REDACTED, Secret, StartPoint};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::dtle::{self, ImportedJob};
+use crate::dtle::{self, ImportedJob, REVERSE_SUFFIX};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
@@ -39,6 +39,9 @@ const VALUE_BYTES_MAX: usize = 512 << 10;
 pub struct Convert {
     #[command(flatten)]
     file: JobText,
+    /// Print the job for the opposite direction of a file with TwoWaySync
+    #[arg(long)]
+    reverse: bool,
     /// Start where the stopped DTLE job ended, so that no new copy is needed
     #[arg(long)]
     take_over: bool,
@@ -62,20 +65,48 @@ impl Convert {
                 Err(faults)
             }
         });
-        let mut job = read.map_err(CommandError::invalid)?;
+        let mut job = self.select_direction(read.map_err(CommandError::invalid)?)?;
         if self.take_over {
             let start = command_runtime()?.block_on(self.position(&job))?;
-            job = dtle::import(&file.text, Some(&start)).map_err(CommandError::invalid)?;
+            job = self.select_direction(dtle::import(&file.text, Some(&start)).map_err(CommandError::invalid)?)?;
+            if job.spec.has_loop_guard() {
+                terminal::eprint_line(
+                    "The position of a two-way job is exact only if both sites had no writes for 20 s before DTLE stopped. Otherwise, \
+                     changes may be replicated back to the site that made them.",
+                );
+            }
             terminal::eprint_line(
                 "DTLE must not run this job again: it does not honour the fence. Submit this file, and then run `peer verify`.",
             );
         }
         print_job(&job.text, is_json);
+        if let Some(reverse) = &job.reverse {
+            terminal::eprint_line(&format!(
+                "This is only one direction of the two-way job. Run the command again with --reverse to print {}, and submit both \
+                 files.",
+                reverse.spec.name
+            ));
+        }
         terminal::eprint_line(
             "A MySQL 8 server must prove its identity before the password is sent to it. `peer check` prints the `certificate` \
              line to add to this file.",
         );
         Ok(())
+    }
+
+    fn select_direction(&self, job: ImportedJob) -> Result<ImportedJob, CommandError> {
+        if !self.reverse {
+            return Ok(job);
+        }
+        let one_way = || {
+            CommandError::usage(
+                "--reverse",
+                "a one-way job",
+                "a file with TwoWaySync = true",
+                "remove --reverse",
+            )
+        };
+        job.reverse.map(|reverse| *reverse).ok_or_else(one_way)
     }
 
     /// Combines DTLE's positions from Consul and from the target.
@@ -129,7 +160,10 @@ impl Convert {
         if committed_on_target(&mut target, &job.dtle_name).await? != committed {
             return Err(refuse(
                 "the position is still advancing",
-                &format!("run `nomad job stop {}`, and wait until both tasks have ended", job.spec.name),
+                &format!(
+                    "run `nomad job stop {}`, and wait until both tasks have ended",
+                    job.spec.name.0.trim_end_matches(REVERSE_SUFFIX)
+                ),
             ));
         }
         target.close().await;

@@ -106,7 +106,7 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
                     .map(Into::into)
                     .filter(|path: &std::path::PathBuf| path.is_dir()),
             };
-            create_accounts::run(&read_job(&text)?.0, sides, grants, &place, cli.json)?;
+            create_accounts::run(&read_job(&text)?.single("`grants`")?, sides, grants, &place, cli.json)?;
         }
         _ => return ask(&Client::new(&cli.peer)?, command, cli.json),
     }
@@ -132,7 +132,11 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         && submit.wait
     {
         terminal::eprint(&answer.text(WIDTH_DEFAULT));
-        return watch::follow(client, submitted, submit.timeout, is_json);
+        let code = watch::follow(client, submitted, submit.timeout, is_json)?;
+        return match &submitted.reverse {
+            Some(reverse) if code == 0 => watch::follow(client, reverse, submit.timeout, is_json),
+            _ => Ok(code),
+        };
     }
     if let (Command::Verify(verify), CommandResponse::Verify(view)) = (&command, &answer)
         && view.is_running()

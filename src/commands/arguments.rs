@@ -102,11 +102,40 @@ pub struct JobText {
     /// The parsed job, as completed by `job_import` and `known_databases`. If set, it is used instead of `text`.
     #[arg(skip)]
     #[serde(skip)]
-    resolved: Option<Box<JobSpec>>,
+    resolved: Option<Box<ParsedJob>>,
+}
+
+/// The contents of a job file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ParsedJob {
+    pub spec: JobSpec,
+    /// The job in the opposite direction; `None` unless the file is a DTLE job with `TwoWaySync`.
+    pub reverse: Option<JobSpec>,
     /// What the user should know about the conversion of a DTLE job.
-    #[arg(skip)]
-    #[serde(skip)]
-    notes: Vec<Finding>,
+    pub notes: Vec<Finding>,
+}
+
+impl ParsedJob {
+    fn new(spec: JobSpec) -> Self {
+        Self {
+            spec,
+            reverse: None,
+            notes: Vec::new(),
+        }
+    }
+
+    /// Returns the job, for a command or option that cannot handle both jobs of a two-way file. `what` names it in the error.
+    pub(crate) fn single(self, what: &str) -> Result<JobSpec, CommandError> {
+        if self.reverse.is_none() {
+            return Ok(self.spec);
+        }
+        Err(CommandError::usage(
+            what,
+            "a DTLE file with TwoWaySync, which defines two jobs",
+            "a file with one job",
+            "run the command once for the output of `peer convert FILE`, and once for that of `peer convert FILE --reverse`",
+        ))
+    }
 }
 
 impl JobText {
@@ -125,18 +154,13 @@ impl JobText {
     /// Wraps an already parsed job, for a command that runs in this process.
     pub(crate) fn from_spec(spec: JobSpec) -> Self {
         Self {
-            resolved: Some(Box::new(spec)),
+            resolved: Some(Box::new(ParsedJob::new(spec))),
             ..Self::default()
         }
     }
 
-    pub(crate) fn resolve(&mut self, spec: JobSpec, notes: Vec<Finding>) {
-        self.resolved = Some(Box::new(spec));
-        self.notes.extend(notes);
-    }
-
-    pub(crate) fn notes(&self) -> Vec<CheckLine> {
-        note_lines(self.notes.clone())
+    pub(crate) fn resolve(&mut self, job: ParsedJob) {
+        self.resolved = Some(Box::new(job));
     }
 
     /// Returns the terminator of a here-document in the shell: `EOF` for `<<EOF`. `None` if the text is not a here-document.
@@ -162,14 +186,9 @@ impl JobText {
     ///
     /// # Errors
     /// The text is invalid. The error lists all faults.
-    pub async fn parse(self) -> Result<JobSpec, CommandError> {
-        Ok(self.parse_with_notes().await?.0)
-    }
-
-    /// Parses the job, and also returns a note for each DTLE option that has no effect.
-    pub(crate) async fn parse_with_notes(self) -> Result<(JobSpec, Vec<Finding>), CommandError> {
-        if let Some(spec) = self.resolved {
-            return Ok((*spec, Vec::new()));
+    pub(crate) async fn parse(self) -> Result<ParsedJob, CommandError> {
+        if let Some(job) = self.resolved {
+            return Ok(*job);
         }
         request_work::run(move |cancel| read_job_until(&self.text, cancel)).await
     }
@@ -192,16 +211,20 @@ pub(crate) fn note_lines(notes: Vec<Finding>) -> Vec<CheckLine> {
     checks.0
 }
 
-/// Parses a job file in either `peer` or DTLE format. Returns the job, and the options that have no effect.
-pub(crate) fn read_job(text: &str) -> Result<(JobSpec, Vec<Finding>), CommandError> {
+/// Parses a job file in either `peer` or DTLE format.
+pub(crate) fn read_job(text: &str) -> Result<ParsedJob, CommandError> {
     read_job_until(text, &CancellationToken::new())
 }
 
-fn read_job_until(text: &str, cancel: &CancellationToken) -> Result<(JobSpec, Vec<Finding>), CommandError> {
+fn read_job_until(text: &str, cancel: &CancellationToken) -> Result<ParsedJob, CommandError> {
     let read = if dtle::is_nomad_job(text) {
-        dtle::import_until(text, None, cancel).map(|job| (job.spec, job.notes))
+        dtle::import_until(text, None, cancel).map(|job| ParsedJob {
+            spec: job.spec,
+            reverse: job.reverse.map(|reverse| reverse.spec),
+            notes: job.notes,
+        })
     } else {
-        parse_converted_job(text, Vec::new(), cancel).map(|spec| (spec, Vec::new()))
+        parse_converted_job(text, Vec::new(), cancel).map(ParsedJob::new)
     };
     read.map_err(CommandError::invalid)
 }

@@ -9,6 +9,8 @@
 //! The target tables are restricted too. The job may write to a table only if all of its rows belong to jobs that the caller has
 //! access to (`core::access::row_ownership`).
 
+use std::iter;
+
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::{share_target, writers_of_cluster, writers_of_target};
 use crate::actors::requests::table_plan::planned_tables;
@@ -27,20 +29,26 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
 use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
-/// Parses and completes the job in `text`, and checks that the caller may use the job and its databases.
+/// Parses and completes the jobs in `text`, and checks that the caller may use them and their databases.
 /// `is_change` is true if the job will be run rather than only inspected.
 ///
 /// # Errors
 /// The text is not a valid job, or the job violates the rules in the module documentation.
 pub(crate) async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change: bool) -> Result<(), CommandError> {
-    let (mut spec, mut notes) = text.clone().parse_with_notes().await?;
-    check_job(peer.caller(), &spec.name)?;
-    job_import::restore_passwords(peer, &mut spec)?;
-    if spec.imported.is_some() {
-        notes.extend(job_import::complete(peer, &mut spec).await);
+    let mut job = text.clone().parse().await?;
+    for spec in iter::once(&mut job.spec).chain(&mut job.reverse) {
+        check_job(peer.caller(), &spec.name)?;
+        job_import::restore_passwords(peer, spec)?;
+        if spec.imported.is_some() {
+            let mut notes = job_import::complete(peer, spec).await;
+            // Both jobs of a two-way file pin the same certificates.
+            notes.retain(|note| !job.notes.contains(note));
+            job.notes.extend(notes);
+        }
+        job_import::keep_origin(peer, spec);
+        *spec = check_spec(peer, spec.clone(), is_change).await?;
     }
-    job_import::keep_origin(peer, &mut spec);
-    text.resolve(check_spec(peer, spec, is_change).await?, notes);
+    text.resolve(job);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ mod placement;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod two_way;
 
 use std::sync::LazyLock;
 
@@ -25,6 +26,8 @@ use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::{DocumentNode, Fields};
 pub(crate) use crate::dtle::placement::side_of;
+use crate::dtle::two_way::Direction;
+pub(crate) use crate::dtle::two_way::REVERSE_SUFFIX;
 
 /// A DTLE job, converted to a `peer` job.
 #[derive(Debug)]
@@ -36,6 +39,8 @@ pub(crate) struct ImportedJob {
     pub notes: Vec<Finding>,
     /// The name under which DTLE stores the job's position.
     pub dtle_name: String,
+    /// The job in the opposite direction; `None` unless the file has `TwoWaySync`.
+    pub reverse: Option<Box<ImportedJob>>,
 }
 
 /// Whether a text is a Nomad job instead of TOML.
@@ -50,7 +55,7 @@ pub(crate) fn job_id(text: &str) -> Option<String> {
     ["ID", "Name"].into_iter().find_map(|key| job.get(key)?.as_text())
 }
 
-/// Converts a job. `start` replaces the starting point in the file.
+/// Converts a job. `start` replaces the starting point in the file, in both directions of a two-way job.
 ///
 /// # Errors
 /// Every fault of the file, with its line.
@@ -61,28 +66,47 @@ pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJ
 /// Like [`import`], but fails early once `cancel` is cancelled.
 pub(crate) fn import_until(text: &str, start: Option<&StartPoint>, cancel: &CancellationToken) -> Result<ImportedJob, Faults> {
     let job = read(text)?;
+    let mut forward = convert(text, &job, Direction::Forward, start, cancel)?;
+    if forward.spec.has_loop_guard() {
+        forward.reverse = Some(Box::new(convert(text, &job, Direction::Reverse, start, cancel)?));
+    }
+    Ok(forward)
+}
+
+fn convert(
+    text: &str,
+    job: &DocumentNode,
+    direction: Direction,
+    start: Option<&StartPoint>,
+    cancel: &CancellationToken,
+) -> Result<ImportedJob, Faults> {
     let mut conversion = Conversion::new(text);
-    let mut fields = Fields::new(&job, &mut conversion);
+    let mut fields = Fields::new(job, &mut conversion);
     let id = fields.text("ID", &mut conversion);
     let name = fields.text("Name", &mut conversion);
     let Some(id) = id.or(name.clone()) else {
         return Err(document::syntax_fault(job.line, "the job has neither `ID` nor `Name`").into());
     };
-    conversion.file.at(id.line).key("name", &id.value);
+    conversion.file.at(id.line).key("name", direction.job_name(&id.value));
     let tasks = placement::convert_job(&mut fields, &mut conversion);
     if let Some(tasks) = tasks {
-        options::convert(tasks, start, &mut conversion);
+        options::convert(tasks, &id.value, direction, start, &mut conversion);
     }
     let (text, origins, notes) = conversion.finish()?;
     let spec = parse_converted_job(&text, origins, cancel).map_err(with_key_note)?;
+    let imported = match direction {
+        Direction::Forward => placement::stored_form(job, &id.value),
+        Direction::Reverse => id.value.as_str().into(),
+    };
     Ok(ImportedJob {
         spec: JobSpec {
-            imported: Some(placement::stored_form(&job, &id.value)),
+            imported: Some(imported),
             ..spec
         },
         text,
         notes,
-        dtle_name: name.unwrap_or(id).value,
+        dtle_name: direction.job_name(&name.unwrap_or(id).value),
+        reverse: None,
     })
 }
 

@@ -1,6 +1,8 @@
 //! Converts the `config` blocks of DTLE's two tasks. Until DTLE 4.22.07 each task has its own options, and from 4.22.11 on the
 //! source task has all of them. The two blocks are merged, so both dialects are supported.
 
+use std::mem::swap;
+
 use serde_json::json;
 
 use crate::core::error_code::ErrorCode;
@@ -10,7 +12,18 @@ use crate::dtle::conversion::Conversion;
 use crate::dtle::document::Fields;
 use crate::dtle::placement::DtleTasks;
 use crate::dtle::tables;
+use crate::dtle::two_way::{Direction, TwoWay};
 
+/// The options that only the forward direction of a two-way job uses.
+const FORWARD_ONLY: [&str; 7] = [
+    "Gtid",
+    "AutoGtid",
+    "GtidStart",
+    "BinlogFile",
+    "BinlogPos",
+    "SkipIncrementalCopy",
+    "DropTableIfExists",
+];
 const TUNING: [&str; 14] = [
     "ChunkSize",
     "GroupMaxSize",
@@ -51,11 +64,7 @@ const IGNORED: [(&str, &str); 7] = [
     ("MaxRetries", "has no effect, as in DTLE"),
 ];
 /// Unsupported options that cannot safely be ignored, each with the suggested alternative.
-const REFUSED: [(&str, &str); 5] = [
-    (
-        "TwoWaySync",
-        "write one job for each direction, both with loop = \"guard\" (docs/guides/two-way.md)",
-    ),
+const REFUSED: [(&str, &str); 4] = [
     (
         "SetGtidNext",
         "remove this option if the target does not need the source's GTIDs",
@@ -72,28 +81,58 @@ const REFUSED: [(&str, &str); 5] = [
 ];
 
 /// Writes `[source]`, the tables and `[sink]`. `explicit_start` overrides the starting position in the DTLE file.
-pub(super) fn convert(tasks: DtleTasks<'_>, explicit_start: Option<&StartPoint>, conversion: &mut Conversion) {
+pub(super) fn convert(
+    tasks: DtleTasks<'_>,
+    id: &str,
+    direction: Direction,
+    explicit_start: Option<&StartPoint>,
+    conversion: &mut Conversion,
+) {
     let DtleTasks { mut source, mut sink } = tasks;
     let own_source = source.config.block("ConnectionConfig", conversion);
     let own_target = sink.config.block("ConnectionConfig", conversion);
     let sink_line = sink.config.line;
     let mut options = source.config;
     options.append(sink.config);
-    let source_login = one_of(own_source, options.block("SrcConnectionConfig", conversion), conversion);
-    let target_login = one_of(own_target, options.block("DestConnectionConfig", conversion), conversion);
+    let mut source_login = one_of(own_source, options.block("SrcConnectionConfig", conversion), conversion);
+    let mut target_login = one_of(own_target, options.block("DestConnectionConfig", conversion), conversion);
+    let two_way = options
+        .enabled("TwoWaySync", conversion)
+        .map(|line| TwoWay { id, direction, line });
+    if direction == Direction::Reverse {
+        swap(&mut source_login, &mut target_login);
+        swap(&mut source.rules, &mut sink.rules);
+        options.discard(&FORWARD_ONLY);
+    }
 
     conversion.file.at(options.line).table("source");
     login(source_login, "SrcConnectionConfig", options.line, conversion);
-    let makes_copy = start(&mut options, explicit_start, conversion);
+    let makes_copy = match &two_way {
+        Some(two_way) if direction == Direction::Reverse && explicit_start.is_none() => {
+            two_way.write_reverse_start(&mut options, conversion);
+            false
+        }
+        Some(two_way) => {
+            options.discard(&["TwoWaySyncGtid"]);
+            if options.enabled("SkipIncrementalCopy", conversion).is_some() {
+                two_way.refuse("SkipIncrementalCopy", conversion);
+            }
+            start(&mut options, explicit_start, conversion)
+        }
+        None => start(&mut options, explicit_start, conversion),
+    };
     source.rules.write("source.", &mut conversion.file);
     tables::convert(&mut options, conversion);
 
     conversion.file.at(sink_line).table("sink");
     let kafka = options.block("KafkaConfig", conversion);
+    if let (Some(two_way), Some(_)) = (&two_way, &kafka) {
+        two_way.refuse("KafkaConfig", conversion);
+    }
     let kind = options.text("DestType", conversion);
     match (kafka, kind.as_ref().map(|kind| kind.value.to_lowercase()).as_deref()) {
         (Some(kafka), None | Some("kafka")) if target_login.is_none() => kafka_sink(kafka, &mut options, conversion),
-        (None, None | Some("mysql")) => mysql_sink(target_login, makes_copy, &mut options, conversion),
+        (None, None | Some("mysql")) => mysql_sink(target_login, makes_copy, two_way, &mut options, conversion),
         _ => {
             let fix = "for MySQL, set DestType = \"mysql\" and add a connection; for Kafka, set DestType = \"kafka\" and add \
                 KafkaConfig";
@@ -214,15 +253,25 @@ fn start(options: &mut Fields<'_>, given: Option<&StartPoint>, conversion: &mut 
     starts.is_empty()
 }
 
-fn mysql_sink(target: Option<Fields<'_>>, makes_copy: bool, options: &mut Fields<'_>, conversion: &mut Conversion) {
+fn mysql_sink(
+    target: Option<Fields<'_>>,
+    makes_copy: bool,
+    two_way: Option<TwoWay<'_>>,
+    options: &mut Fields<'_>,
+    conversion: &mut Conversion,
+) {
     login(target, "DestConnectionConfig", options.line, conversion);
     let drops = options.enabled("DropTableIfExists", conversion);
+    if let Some(two_way) = two_way {
+        two_way.write_sink(makes_copy, conversion);
+    } else {
+        conversion.file.comment(
+            "DTLE writes inserts as REPLACE and ignores missing rows. source-wins is the closest policy; `peer conflicts` \
+            lists the overwritten rows.",
+        );
+        conversion.file.key("on_conflict", "source-wins");
+    }
     let file = &mut conversion.file;
-    file.comment(
-        "DTLE writes inserts as REPLACE and ignores missing rows. source-wins is the closest policy; `peer conflicts` \
-        lists the overwritten rows.",
-    );
-    file.key("on_conflict", "source-wins");
     match drops {
         Some(line) if makes_copy => file.at(line).key("existing_table", "drop"),
         Some(line) => conversion.ignore(

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::config::job::parse_job;
+use crate::core::apply::conflict::OnConflict;
 use crate::core::job::job_file::JobFile;
+use crate::core::job::pair;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
 
@@ -163,7 +165,8 @@ fn unsupported_option_is_reported_with_line() {
     }
     for options in [
         "SetGtidNext = true",
-        "TwoWaySync = true",
+        "TwoWaySync = true\nSkipIncrementalCopy = true",
+        "TwoWaySyncGtid = \"nonsense\"\nTwoWaySync = true",
         "WaitOnJob = \"a\"",
         "GtidStart = \"a:1\"",
         "Gtid = \"nonsense\"",
@@ -185,6 +188,73 @@ fn unsupported_option_is_reported_with_line() {
     assert!(refusal(&OLDER_JSON.replace("\"Gtid\"", "\"Gtit\"")).contains("`Gtit` at line 2"));
     assert!(refusal(&OLDER_JSON.replace("3307,", "3307,,")).contains("line 7"));
     assert!(refusal(r#"{"Name": "a", "Tasks": [{"Type": "Src"}]}"#).contains("DTLE 2.x"));
+}
+
+#[test]
+fn two_way_file_gives_a_job_for_each_direction() {
+    const SET: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5";
+    let options = format!("TwoWaySync = true\nTwoWaySyncGtid = \"{SET}\"\nDropTableIfExists = true");
+    let job = imported(&with(&options).replace(", Where = \"id < 10\"", ""));
+    let reverse = job.reverse.expect("has a reverse job");
+    let common = r#"datacenters = ["dc1"]
+        tables = [{ schema = "shop", table = "orders" }]
+        restart = { attempts = 3, interval = "90 m", delay = "15 s", max_delay = "15 s" }"#;
+    let old = r#"host = "old", user = "me", password = "hunter2""#;
+    let new = r#"host = "new", port = 3307, user = "you", password = "hunter3", constraint = [{ attribute = "${node.datacenter}", value = "beijing" }]"#;
+    let pair = r#"loop = "guard", on_conflict = "newest""#;
+    let expected = |name: &str, source: String, sink: String| {
+        parse_job(&format!(
+            "name = '{name}'\n{common}\nsource = {{ {source} }}\nsink = {{ {sink}, {pair} }}"
+        ))
+        .expect("valid")
+    };
+    assert_eq!(
+        parse_job(&job.text).expect("valid"),
+        expected(
+            "Orders",
+            old.to_owned(),
+            format!("{new}, reverse_job = 'Orders_dtrev', existing_table = 'drop'")
+        )
+    );
+    assert_eq!(
+        parse_job(&reverse.text).expect("valid"),
+        expected(
+            "Orders_dtrev",
+            format!("{new}, start = {{ gtid = '{SET}' }}"),
+            format!("{old}, reverse_job = 'Orders'")
+        )
+    );
+    assert_eq!(reverse.dtle_name, "Orders_dtrev");
+}
+
+#[test]
+fn reverse_job_starts_now_without_a_gtid_set() {
+    for options in ["", "TwoWaySyncGtid = \"Auto\"", "BinlogFile = \"bin.000003\""] {
+        let job = imported(&with(&format!("TwoWaySync = true\n{options}")));
+        assert_eq!(job.reverse.expect(options).spec.source.start, StartPoint::Now);
+    }
+}
+
+#[test]
+fn filtered_two_way_job_pauses_on_conflicts() {
+    let job = imported(&with("TwoWaySync = true"));
+    assert!(job.notes[0].found.contains("the jobs pause"), "{:?}", job.notes);
+    for spec in [job.spec, job.reverse.expect("has a reverse job").spec] {
+        assert!(spec.has_loop_guard());
+        assert_eq!(spec.conflict_policy().on_conflict, OnConflict::Pause);
+        assert_eq!(pair::validate(&spec), None);
+    }
+}
+
+#[test]
+fn two_way_job_cannot_rename_or_write_to_kafka() {
+    let two_way = with("TwoWaySync = true");
+    for rule in ["TableRename = \"copy\"", "ColumnMapFrom = [\"id\"]"] {
+        let faults = refusal(&two_way.replace("Where = \"id < 10\"", rule));
+        assert!(faults.contains("line 8") && faults.contains("TwoWaySync"), "{faults}");
+    }
+    let kafka = with("TwoWaySync = true\nKafkaConfig = { Brokers = [\"k:1\"], Topic = \"t\" }");
+    assert!(refusal(&kafka).contains("together with KafkaConfig"));
 }
 
 #[test]

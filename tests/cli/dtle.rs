@@ -344,6 +344,116 @@ fn one_table_is_split_between_two_targets() {
     }
 }
 
+/// Returns two servers for one test, because a two-way job needs the same meta schema and GTIDs on both. Only the first has the table.
+fn two_sites(nomad: &Nomad, word: &str) -> (Server, Server) {
+    let sites = (
+        servers::start(&format!("{word}-a"), &[]),
+        servers::start(&format!("{word}-b"), &[]),
+    );
+    let statements = [
+        "CREATE DATABASE {}",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT, KEY (v(4)))",
+    ];
+    nomad.cluster.run(&sites.0, &statements);
+    sites
+}
+
+/// Inserts a row on each site, and waits until both sites have the rows `expected`.
+fn write_on_both(cluster: &TestCluster, (a, b): (Server, Server), id: u32, expected: &str) {
+    cluster.run(&a, &[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]);
+    cluster.run(&b, &[&format!("INSERT INTO {{}}.t VALUES ({}, 'b')", id + 1)]);
+    cluster.await_rows(a, expected);
+    cluster.await_rows(b, expected);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn two_way_file_copies_and_then_replicates_in_both_directions() {
+    let nomad = Nomad::new("twoway", NOMADS[1]);
+    let cluster = &nomad.cluster;
+    let (a, b) = two_sites(&nomad, "twoway");
+    cluster.run(&a, &["INSERT INTO {}.t VALUES (1, 'a')"]);
+
+    // Only the reverse job is invalid: the target has never executed these transactions.
+    let options = "TwoWaySync = true\nTwoWaySyncGtid = \"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5\"";
+    let file = nomad.hcl("both", (a, b), options, "", "");
+    for command in ["check", "submit"] {
+        cluster.assert_refused(&[command, &file], "reverse job both_dtrev");
+    }
+    assert_eq!(cluster.cli(&["jobs"])["jobs"], json!([]));
+
+    // From this position, the reverse job reads everything that the copy writes.
+    let position = cluster.text(&b, "SELECT @@gtid_executed");
+    let options = format!("TwoWaySync = true\nTwoWaySyncGtid = \"{position}\"");
+    let file = nomad.hcl("both", (a, b), &options, "", "");
+    assert_eq!(cluster.cli(&["plan", &file])["reverse"]["result"], "create");
+    cluster.assert_refused(&["grants", &file], "--reverse");
+    let (code, waited) = output_of(&mut cluster.peers.any().command(&["submit", &file, "--wait"]));
+    assert!(code == Some(0) && waited.contains("both_dtrev is streaming"), "{waited}");
+    write_on_both(cluster, (a, b), 2, "1a,2a,3b");
+    assert_eq!(cluster.cli(&["submit", &file])["reverse"]["result"], "unchanged");
+
+    for job in ["both", "both_dtrev"] {
+        cluster.cli(&["stop", job, "--fence"]);
+    }
+    cluster.run(&a, &["UPDATE {}.t SET v = 'earlier' WHERE id = 1"]);
+    cluster.run(&b, &["UPDATE {}.t SET v = 'later' WHERE id = 1"]);
+    for job in ["both", "both_dtrev"] {
+        cluster.cli(&["resume", job]);
+    }
+    write_on_both(cluster, (a, b), 4, "1later,2a,3b,4a,5b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn one_way_job_becomes_two_way_by_following_the_hints() {
+    let nomad = Nomad::new("upgrade", NOMADS[1]);
+    let cluster = &nomad.cluster;
+    let (a, b) = two_sites(&nomad, "upgrade");
+    cluster.start_job_from(&nomad.hcl("both", (a, b), "", "", ""));
+    let second_file = nomad.hcl("back", (b, a), "AutoGtid = true", "", "");
+    cluster.assert_refused(&["submit", &second_file], "TwoWaySync = true");
+
+    let file = nomad.hcl("both", (a, b), "TwoWaySync = true\nTwoWaySyncGtid = \"auto\"", "", "");
+    cluster.assert_refused(&["submit", &file, "--update"], "peer show both");
+    let text_of = |args: &[&str]| cluster.cli(args)["text"].as_str().unwrap().to_owned();
+    let settings = "loop = \"guard\"\nreverse_job = \"both_dtrev\"\non_conflict = \"newest\"";
+    assert!(text_of(&["convert", &file]).contains(settings));
+    assert!(text_of(&["convert", &file, "--reverse"]).contains("name = \"both_dtrev\""));
+    let guarded = text_of(&["show", "both"]).replace("on_conflict = \"source-wins\"", settings);
+    cluster.cli(&["submit", &nomad.write("job.toml", &guarded), "--update", "--wait"]);
+    cluster.cli(&["submit", &file, "--update"]);
+    nomad.await_streaming("both_dtrev");
+    write_on_both(cluster, (a, b), 1, "1a,2b");
+}
+
+#[test]
+#[ignore = "needs Nomad"]
+fn nomad_runs_stops_and_purges_both_directions() {
+    let nomad = Nomad::new("twonomad", NOMADS[1]);
+    let cluster = &nomad.cluster;
+    let (a, b) = two_sites(&nomad, "twonomad");
+    cluster.run(&b, &["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    let options = "TwoWaySync = true\nAutoGtid = true\nTwoWaySyncGtid = \"auto\"";
+    let file = nomad.hcl("both", (a, b), options, "", "");
+    nomad.expect(&format!("job run {file}"), 0, &["both_dtrev"]);
+    let await_both = |state: &str| ["both", "both_dtrev"].map(|job| cluster.await_job_state(job, state));
+    await_both("streaming");
+    write_on_both(cluster, (a, b), 1, "1a,2b");
+
+    let inspected = nomad.write("inspected.json", &nomad.expect("job inspect both", 0, &["TwoWaySync"]));
+    nomad.expect("job stop -purge both", 0, &[]);
+    await_both("stopped");
+    nomad.expect("job status", 0, &["No running jobs"]);
+    let resubmitted = nomad.curl("POST", "/v1/jobs", &["-d", &format!("@{inspected}")]);
+    assert!(resubmitted.contains("EvalID"), "{resubmitted}");
+    write_on_both(cluster, (a, b), 3, "1a,2b,3a,4b");
+
+    nomad.expect("job stop both", 0, &[]);
+    assert_eq!(nomad.curl("DELETE", "/v1/kv/dtle/both?recurse", &[]), "true");
+    assert_eq!(cluster.cli(&["jobs"])["jobs"], json!([]));
+}
+
 fn fails_over_within_its_site(version: &'static str) {
     let mut nomad = Nomad::new("site", version);
     for name in ["two", "three"] {
@@ -491,20 +601,21 @@ fn takeover_of_a_dtle_job_preserves_its_gtid_gaps() {
                 .then_some(())
         })
     };
-    let convert = || {
+    let convert = |flags: &[&str]| {
         let mut command = cluster
             .peers
             .any()
             .command(&["convert", &file, "--take-over", "--consul", &consul]);
         command
+            .args(flags)
             .env("XDG_CONFIG_HOME", cluster.peers.any().data_dir())
             .output()
             .unwrap()
     };
     put("dtle/other/Gtid");
-    assert!(String::from_utf8_lossy(&convert().stderr).contains("has not finished its copy"));
+    assert!(String::from_utf8_lossy(&convert(&[]).stderr).contains("has not finished its copy"));
     put("dtle/moved/Gtid");
-    let converted = convert();
+    let converted = convert(&[]);
     assert!(converted.status.success(), "{converted:?}");
     // As `convert` advises, the user adds the certificates.
     let mut text = String::from_utf8(converted.stdout).unwrap();
@@ -518,4 +629,19 @@ fn takeover_of_a_dtle_job_preserves_its_gtid_gaps() {
     cluster.await_rows(target, "1a,2a,3a,4a");
     nomad.await_streaming("moved");
     cluster.cli(&["verify", "moved"]);
+
+    // The reverse direction of a two-way job has its own key in Consul, and its own table on the other server.
+    nomad.hcl("moved", (source, target), "TwoWaySync = true", "", "");
+    put("dtle/moved_dtrev/Gtid");
+    cluster.run(
+        &source,
+        &[
+            "CREATE DATABASE dtle",
+            "CREATE TABLE dtle.gtid_executed_v4 (job_name VARCHAR(64), source_uuid BINARY(16), gtid BIGINT, gtid_set LONGTEXT)",
+            &format!("INSERT INTO dtle.gtid_executed_v4 VALUES ('moved_dtrev', UUID_TO_BIN('{uuid}'), 9999, NULL)"),
+        ],
+    );
+    let reverse = convert(&["--reverse"]);
+    let start = format!("start = {{ gtid = \"{saved}:9999\" }}");
+    assert!(String::from_utf8_lossy(&reverse.stdout).contains(&start), "{reverse:?}");
 }

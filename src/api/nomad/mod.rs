@@ -30,7 +30,7 @@ use crate::commands::error::CommandError;
 use crate::commands::job::check;
 use crate::commands::job::holds::{Restart, Resume, Stop};
 use crate::commands::job::purge::Purge;
-use crate::commands::job::submit::{Submit, SubmitResult};
+use crate::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use crate::commands::job_change::live_job;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, RequestContext};
@@ -39,6 +39,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::record::{HoldKind, JobRecord};
+use crate::dtle::REVERSE_SUFFIX;
 
 const VALIDATE_PATH: &str = "/v1/validate/job";
 
@@ -194,7 +195,25 @@ impl NomadCall {
         let CommandResponse::Submit(submitted) = self.run(Command::Submit(submit)).await? else {
             unreachable!("a command has its own answer")
         };
-        let name = JobName(submitted.name);
+        let record = live_job(&self.peer, &JobName(submitted.name.clone()))?;
+        let mut warnings = self.start(&submitted).await?;
+        if let Some(reverse) = &submitted.reverse {
+            warnings.push_str(&self.start(reverse).await?);
+        }
+        Ok(json!({
+            "EvalID": NomadJob::evaluation_id_of(&record),
+            "EvalCreateIndex": submitted.version,
+            "JobModifyIndex": submitted.version,
+            "Warnings": warnings,
+            "Index": submitted.version,
+            "LastContact": 0,
+            "KnownLeader": false,
+        }))
+    }
+
+    /// Starts a submitted job again if it was stopped or has failed. Returns the warnings to show.
+    async fn start(&self, submitted: &SubmitView) -> Result<String, CommandError> {
+        let name = JobName(submitted.name.clone());
         let record = live_job(&self.peer, &name)?;
         let is_held = |kind: HoldKind| record.holds.values().any(|hold| hold.kind == kind);
         if is_held(HoldKind::Stop) {
@@ -214,21 +233,27 @@ impl NomadCall {
                 hold.kind.as_str()
             ));
         }
-        Ok(json!({
-            "EvalID": NomadJob::evaluation_id_of(&record),
-            "EvalCreateIndex": submitted.version,
-            "JobModifyIndex": submitted.version,
-            "Warnings": warnings,
-            "Index": submitted.version,
-            "LastContact": 0,
-            "KnownLeader": false,
-        }))
+        Ok(warnings)
+    }
+
+    /// Returns the jobs that DTLE treats as one: `job`, and the reverse job of its `TwoWaySync` if there is one.
+    ///
+    /// # Errors
+    /// The caller may not change all of them.
+    fn both_directions(&self, job: &JobName) -> Result<Vec<Arc<JobRecord>>, CommandError> {
+        let reverse = live_job(&self.peer, &JobName(format!("{job}{REVERSE_SUFFIX}"))).ok();
+        let reverse = reverse.filter(|record| record.job_spec().is_some_and(|spec| spec.has_loop_guard()));
+        let records: Vec<_> = live_job(&self.peer, job).into_iter().chain(reverse).collect();
+        for record in &records {
+            Access::write(Role::Operator, AccessScope::Job(&record.name)).check(&self.context.caller)?;
+        }
+        Ok(records)
     }
 
     /// Validates only the job file and does not connect to any database, as in Nomad.
     async fn validate(&self) -> Result<Value, CommandError> {
         let _admitted = request_work::admit_job_file(&self.context.caller).await;
-        let (_, notes) = self.job_text()?.parse_with_notes().await?;
+        let notes = self.job_text()?.parse().await?.notes;
         Ok(json!({ "DriverConfigValidated": true, "Error": "", "Warnings": check::lines(&note_lines(notes), WIDTH_DEFAULT) }))
     }
 
@@ -237,9 +262,12 @@ impl NomadCall {
     async fn deregister(&self, view: &NomadView, id: &str) -> Result<Value, CommandError> {
         let job = job_name(id)?;
         Access::write(Role::Operator, AccessScope::Job(&job)).check(&self.context.caller)?;
-        if view.job(id).is_some() {
-            let hide = self.query.get("purge").is_some_and(|purge| purge == "true");
-            self.run(Command::Stop(Stop { job, hide, fence: false })).await?;
+        let hide = self.query.get("purge").is_some_and(|purge| purge == "true");
+        for record in self.both_directions(&job)? {
+            if view.job(&record.name.0).is_some() {
+                let job = record.name.clone();
+                self.run(Command::Stop(Stop { job, hide, fence: false })).await?;
+            }
         }
         Ok(json!({ "EvalID": "", "EvalCreateIndex": 0, "JobModifyIndex": 0 }))
     }
@@ -264,7 +292,9 @@ impl NomadCall {
         else {
             return Ok(true.into());
         };
-        if !record.holds.values().any(|hold| hold.kind == HoldKind::Stop) {
+        let records = self.both_directions(&record.name)?;
+        let is_stopped = |record: &JobRecord| record.holds.values().any(|hold| hold.kind == HoldKind::Stop);
+        if let Some(record) = records.iter().find(|record| !is_stopped(record)) {
             let fix = format!("stop it first: nomad job stop {}", record.name);
             return Err(CommandError::exists(Fault::new(
                 ErrorCode::JobExists,
@@ -274,12 +304,14 @@ impl NomadCall {
                 fix,
             )));
         }
-        self.run(Command::Purge(Purge {
-            job: record.name.clone(),
-            yes: true,
-            target: false,
-        }))
-        .await?;
+        for record in records {
+            let purge = Purge {
+                job: record.name.clone(),
+                yes: true,
+                target: false,
+            };
+            self.run(Command::Purge(purge)).await?;
+        }
         Ok(true.into())
     }
 

@@ -6,12 +6,13 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::OptionFuture;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
-use crate::commands::arguments::JobText;
+use crate::commands::arguments::{JobText, ParsedJob, note_lines};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -27,6 +28,7 @@ use crate::core::check::report::{CheckLine, Checks};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::record::JobRecord;
+use crate::core::job::spec::JobSpec;
 use crate::core::job::update_plan::Recheck;
 
 const HELP: &str = "\
@@ -75,22 +77,37 @@ impl PeerCommand for CheckJob {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<CheckView, CommandError> {
-        let notes = self.file.notes();
-        let spec = self.file.parse().await?;
-        let known = live_job(peer, &spec.name).ok();
-        let mut checks = check_job(peer, &spec, known.is_some()).await;
-        // If the job will resume from its previous progress, its tables are expected to exist on the target. The check must not
-        // advise removing them.
-        let goes_on = |old: &JobRecord| update_recheck(old, &json_of(&spec), &peer.view()) != Recheck::Everything;
-        if known.is_some_and(|old| old.claim.is_some() && goes_on(&old)) {
-            checks = checks.for_existing_job();
-        }
-        checks.0.extend(notes);
+        let ParsedJob { spec, reverse, notes } = self.file.parse().await?;
+        let of_reverse = reverse.as_ref().map(|reverse| async move {
+            let mut lines = check_spec(peer, reverse).await.0;
+            lines.iter_mut().for_each(|line| name_job(&mut line.finding.object, reverse));
+            lines
+        });
+        let (mut checks, of_reverse) = tokio::join!(check_spec(peer, &spec), OptionFuture::from(of_reverse));
+        checks.0.extend(of_reverse.into_iter().flatten());
+        checks.0.extend(note_lines(notes));
         Ok(CheckView {
             all: self.all,
             ..CheckView::new(&spec.name.0, peer.name(), checks)
         })
     }
+}
+
+async fn check_spec(peer: &PeerHandle, spec: &JobSpec) -> Checks {
+    let known = live_job(peer, &spec.name).ok();
+    let checks = check_job(peer, spec, known.is_some()).await;
+    // If the job will resume from its previous progress, its tables are expected to exist on the target. The check must not
+    // advise removing them.
+    let goes_on = |old: &JobRecord| update_recheck(old, &json_of(spec), &peer.view()) != Recheck::Everything;
+    if known.is_some_and(|old| old.claim.is_some() && goes_on(&old)) {
+        return checks.for_existing_job();
+    }
+    checks
+}
+
+/// Adds the name of a two-way file's reverse job to the object of a finding, because that job's source is the file's target.
+pub(super) fn name_job(object: &mut String, reverse: &JobSpec) {
+    object.push_str(&format!(" (reverse job {})", reverse.name));
 }
 
 /// Answer of `check`: the result for every prerequisite of the job, as collected by one peer. Nothing was changed.

@@ -119,7 +119,7 @@ impl PeerCommand for PrintGrants {
 
     async fn run(self, peer: &PeerHandle) -> Result<GrantsView, CommandError> {
         let spec = match self.job {
-            JobOrText::Text(text) => text.parse().await?,
+            JobOrText::Text(text) => text.parse().await?.single("`grants`")?,
             JobOrText::Name(name) => parse_stored_spec(&*live_job(peer, &name)?)?,
         };
         // Reject names with control characters. In the printed SQL, a line break in a name could end a comment or a `mysql`

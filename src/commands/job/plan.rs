@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::actors::requests::job_overlap::overlap_findings;
 use crate::actors::requests::table_plan::planned_tables;
-use crate::commands::arguments::JobText;
+use crate::commands::arguments::{JobText, ParsedJob};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -86,45 +87,54 @@ impl PeerCommand for Plan {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PlanView, CommandError> {
-        let spec = self.file.parse().await?;
-        let table = peer.jobs().view();
-        let view = peer.view();
-        let old = table.get(&spec.name).filter(|record| record.is_alive());
-        let old = old.map(AsRef::as_ref);
-        let mut plan = plan_view(&spec, old, &view, table.root_hash(), peer.name());
-        let before = old.and_then(|old| spec_with_progress(old, &view));
-        let (mut tables, planned) = tokio::join!(planned_tables(peer.me(), &spec), async {
-            match &before {
-                Some(before) => Some(planned_tables(peer.me(), before).await),
-                None => None,
-            }
-        });
-        let scope = before.as_ref().map(JobSpec::scope);
-        if let (Some(scope), Some(planned)) = (&scope, planned) {
-            tables.compare(scope, &spec, planned);
-        }
-        // If the source could not be queried, fall back to the tables that the job file names.
-        let own = if tables.own.is_empty() {
-            JobTableInfo::named(&spec)
-        } else {
-            tables.own.clone()
-        };
-        if let Some(scope) = &scope {
-            plan.faults.extend(two_way_update_fault(scope, &spec, &own));
-        }
-        let others = overlap_findings(peer, &spec, &own).await;
-        let json = json_of(&spec);
-        let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
-        (plan.tables, plan.tables_faults) = (tables.tables, tables.faults);
-        let mut plan = plan.with_other_jobs(others, begins);
-        // The check reads row data, so it is skipped for viewers.
-        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().has_role(Role::Operator))
-            && let Err(refusal) = check_update(peer, old, &spec).await
-        {
-            (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
-        }
-        Ok(plan)
+        let ParsedJob { spec, reverse, .. } = self.file.parse().await?;
+        let reverse = OptionFuture::from(reverse.as_ref().map(|reverse| plan_job(peer, reverse)));
+        let (plan, reverse) = tokio::join!(plan_job(peer, &spec), reverse);
+        Ok(PlanView {
+            reverse: reverse.map(Box::new),
+            ..plan
+        })
     }
+}
+
+async fn plan_job(peer: &PeerHandle, spec: &JobSpec) -> PlanView {
+    let table = peer.jobs().view();
+    let view = peer.view();
+    let old = table.get(&spec.name).filter(|record| record.is_alive());
+    let old = old.map(AsRef::as_ref);
+    let mut plan = plan_view(spec, old, &view, table.root_hash(), peer.name());
+    let before = old.and_then(|old| spec_with_progress(old, &view));
+    let (mut tables, planned) = tokio::join!(planned_tables(peer.me(), spec), async {
+        match &before {
+            Some(before) => Some(planned_tables(peer.me(), before).await),
+            None => None,
+        }
+    });
+    let scope = before.as_ref().map(JobSpec::scope);
+    if let (Some(scope), Some(planned)) = (&scope, planned) {
+        tables.compare(scope, spec, planned);
+    }
+    // If the source could not be queried, fall back to the tables that the job file names.
+    let own = if tables.own.is_empty() {
+        JobTableInfo::named(spec)
+    } else {
+        tables.own.clone()
+    };
+    if let Some(scope) = &scope {
+        plan.faults.extend(two_way_update_fault(scope, spec, &own));
+    }
+    let others = overlap_findings(peer, spec, &own).await;
+    let json = json_of(spec);
+    let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
+    (plan.tables, plan.tables_faults) = (tables.tables, tables.faults);
+    let mut plan = plan.with_other_jobs(others, begins);
+    // The check reads row data, so it is skipped for viewers.
+    if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().has_role(Role::Operator))
+        && let Err(refusal) = check_update(peer, old, spec).await
+    {
+        (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
+    }
+    plan
 }
 
 /// Answer of `plan`: what `submit --update` of the same text would do, as one peer sees it. Nothing was changed.
@@ -153,6 +163,9 @@ pub struct PlanView {
     pub other_jobs: Vec<Finding>,
     /// Why the submit would be refused; empty when it would not.
     pub faults: Vec<Fault>,
+    /// The plan for the opposite direction of a DTLE file with `TwoWaySync`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reverse: Option<Box<PlanView>>,
 }
 
 impl PlanView {
@@ -234,6 +247,7 @@ fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: 
         tables_faults: Vec::new(),
         other_jobs: Vec::new(),
         faults,
+        reverse: None,
     }
 }
 
@@ -374,11 +388,16 @@ impl ResponseText for PlanView {
         text.push_str(&placement_text(&self.placement, &self.placement_summary, width));
         let note = "an eligible peer may still lack a secret; `peer check` tests the logins";
         write_wrapped(&mut text, "note", note, width);
+        if let Some(reverse) = &self.reverse {
+            text.push('\n');
+            text.push_str(&reverse.text(width));
+        }
         text
     }
 
     fn refusal(&self) -> Option<Faults> {
-        (!self.faults.is_empty()).then(|| Faults(self.faults.clone()))
+        let of_reverse = self.reverse.iter().flat_map(|reverse| &reverse.faults);
+        Faults(self.faults.iter().chain(of_reverse).cloned().collect()).or(()).err()
     }
 }
 
@@ -666,6 +685,7 @@ mod tests {
 
     fn answer() -> PlanView {
         PlanView {
+            reverse: None,
             name: "orders".into(),
             as_seen_by: "bj-1".into(),
             result: PlanResult::Update,

@@ -17,7 +17,7 @@ use crate::actors::requests::check::check_job;
 use crate::actors::requests::job_overlap::reference_fault;
 use crate::actors::requests::table_plan::job_tables;
 use crate::actors::requests::target_commands::adopt_in_target;
-use crate::commands::arguments::{JobText, duration};
+use crate::commands::arguments::{JobText, ParsedJob, duration, note_lines};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -115,21 +115,74 @@ impl PeerCommand for Submit {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
-        let spec = self.file.clone().parse().await?;
+        let job = self.file.clone().parse().await?;
+        if self.adopt {
+            job.clone().single("`--adopt`")?;
+        }
+        let ParsedJob { spec, reverse, notes } = job;
+        let Some(reverse) = reverse else {
+            let warnings = [note_lines(notes), self.validate(peer, &spec).await?].concat();
+            return self.store(peer, &spec, self.expect_version, warnings).await;
+        };
+        // Validate both jobs of a two-way file before storing either, so that a refusal changes nothing.
+        refuse_unguarded(peer, &spec)?;
+        let (warnings, of_reverse) = tokio::join!(self.validate(peer, &spec), self.validate_reverse(peer, &reverse));
+        let warnings = [note_lines(notes), warnings?].concat();
+        let of_reverse = of_reverse?;
+        let mut submitted = self.store(peer, &spec, self.expect_version, warnings).await?;
+        let stored = self.store(peer, &reverse, None, of_reverse).await.map_err(|mut error| {
+            for fault in &mut error.faults.0 {
+                fault.fix = fault
+                    .fix
+                    .map(|fix| format!("{fix}. Job {} was stored, so submit the file again", spec.name));
+            }
+            error
+        })?;
+        submitted.reverse = Some(Box::new(stored));
+        Ok(submitted)
+    }
+}
+
+impl Submit {
+    /// Checks a job against its databases and the job table, and returns the warnings. Changes nothing.
+    async fn validate(&self, peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
         // Check the databases before reading the job table, because the check takes seconds and the job table may change
         // meanwhile.
-        let warnings = [self.file.notes(), self.check(peer, &spec).await?].concat();
-        let json = json_of(&spec);
+        let warnings = self.check(peer, spec).await?;
+        let json = json_of(spec);
         check_references(peer, &json)?;
+        match live_job(peer, &spec.name) {
+            Ok(old) if self.update => refuse_update(peer, &old, &json).await?,
+            Ok(old) if !self.would_be_accepted(Some(&old), &json) => return Err(exists_error(spec, &old)),
+            _ => {}
+        }
+        Ok(warnings)
+    }
+
+    async fn validate_reverse(&self, peer: &PeerHandle, reverse: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+        self.validate(peer, reverse).await.map_err(|mut error| {
+            for fault in &mut error.faults.0 {
+                check::name_job(&mut fault.object, reverse);
+            }
+            error
+        })
+    }
+
+    /// Writes a validated job to the job table.
+    async fn store(
+        &self,
+        peer: &PeerHandle,
+        spec: &JobSpec,
+        expect_version: Option<u64>,
+        warnings: Vec<CheckLine>,
+    ) -> Result<SubmitView, CommandError> {
+        let json = json_of(spec);
         let instance = peer.new_instance();
         let known = peer.record(&spec.name);
         let old = known.clone().filter(|record| record.is_alive());
-        if let Some(old) = old.as_deref().filter(|_| self.update) {
-            refuse_update(peer, old, &json).await?;
-        }
         // Adopt before the job is accepted, so that the peer that starts the job finds the progress already adopted.
         let adopted_epoch = if self.adopt && self.would_be_accepted(old.as_deref(), &json) {
-            adopt(peer, &spec, known.as_deref(), &instance).await?
+            adopt(peer, spec, known.as_deref(), &instance).await?
         } else {
             None
         };
@@ -137,10 +190,10 @@ impl PeerCommand for Submit {
             spec: json,
             instance,
             update: self.update,
-            expect_version: self.expect_version,
+            expect_version,
         };
         let changed = peer.jobs().change(&spec.name, change).await;
-        let (mut record, is_changed) = changed.map_err(|error| submit_error(&spec, old.as_deref(), error))?;
+        let (mut record, is_changed) = changed.map_err(|error| submit_error(spec, old.as_deref(), error))?;
         let result = match (is_changed, &old) {
             (false, _) => SubmitResult::Unchanged,
             (true, None) => SubmitResult::Accepted,
@@ -158,9 +211,7 @@ impl PeerCommand for Submit {
             ..SubmitView::broadcast(peer, &record, result).await
         })
     }
-}
 
-impl Submit {
     /// Checks the databases of a new or updated job. Returns the warnings, or refuses the job if a check fails.
     async fn check(&self, peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
         if self.no_check {
@@ -213,6 +264,26 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
     Faults(faults).or(()).map_err(CommandError::exists)
 }
 
+/// Refuses to add the loop guard to an existing job and to create its reverse job in one step. The reverse job could start while
+/// the existing job still writes without origin marks.
+fn refuse_unguarded(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
+    let name = &spec.name;
+    let old = live_job(peer, name).ok().and_then(|old| old.job_spec());
+    if old.is_none_or(|old| old.has_loop_guard()) {
+        return Ok(());
+    }
+    Err(CommandError::exists(Fault::new(
+        ErrorCode::ReplicationLoop,
+        format!("job {name}"),
+        "the job already exists without a loop guard, so TwoWaySync would replicate its changes back",
+        "a new job, or a job with a loop guard",
+        format!(
+            "run `peer show {name} > job.toml`, set `loop`, `reverse_job` and `on_conflict` under [sink] as in the output of `peer \
+             convert FILE`, and run `peer submit job.toml --update --wait`. Then submit this file again"
+        ),
+    )))
+}
+
 /// Reassigns the progress on the target, left by another cluster or incarnation, to the job being submitted.
 /// Returns the epoch that was fenced.
 async fn adopt(
@@ -234,9 +305,14 @@ async fn adopt(
 }
 
 fn submit_error(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> CommandError {
-    let (JobTableError::Refused(OperationError::Exists { found }), Some(old)) = (&error, old) else {
-        return table_error(&spec.name, error);
-    };
+    match (&error, old) {
+        (JobTableError::Refused(OperationError::Exists { .. }), Some(old)) => exists_error(spec, old),
+        _ => table_error(&spec.name, error),
+    }
+}
+
+fn exists_error(spec: &JobSpec, old: &JobRecord) -> CommandError {
+    let found = old.version();
     let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
         differences(&entry.spec, &with_resyncs(json_of(spec), old))
     });
@@ -279,6 +355,9 @@ pub struct SubmitView {
     /// The warnings of the check, and any unmet prerequisites that the job is waiting for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<CheckLine>,
+    /// The result for the opposite direction of a DTLE file with `TwoWaySync`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reverse: Option<Box<SubmitView>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::AsRefStr)]
@@ -305,6 +384,7 @@ impl SubmitView {
             peers: peers.max(1) as u64,
             adopted_epoch: None,
             warnings: Vec::new(),
+            reverse: None,
         }
     }
 }
@@ -325,8 +405,9 @@ impl ResponseText for SubmitView {
                 self.name, lack.finding.id
             )
         });
+        let reverse = self.reverse.as_ref().map_or_else(String::new, |reverse| reverse.text(width));
         format!(
-            "{} {done}: version {}, on {} of {} peers\n{adopted}{waits}{warnings}",
+            "{} {done}: version {}, on {} of {} peers\n{adopted}{waits}{warnings}{reverse}",
             self.name, self.version, self.seen_by, self.peers
         )
     }

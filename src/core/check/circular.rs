@@ -325,7 +325,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         return LOOPS.fail(describe_rings(job, &lost), expected, fix);
     }
     if !open.is_empty() {
-        return unguarded(job, open);
+        return unguarded(spec, open);
     }
     if guarded.is_empty() {
         return LOOPS.ok("no other job replicates the rows back");
@@ -344,7 +344,7 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     LOOPS.ok(format!("{found}; all of them have a loop guard"))
 }
 
-fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
+fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Finding {
     let closed: Vec<&Ring> = rings
         .iter()
         .copied()
@@ -356,12 +356,19 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         (Severity::Fail, closed)
     };
     let other = &named[0].jobs[0];
+    // DTLE's manual sets up two-way replication with two files, which need no special option there.
+    let for_dtle = match spec.imported {
+        Some(_) => {
+            "with DTLE files, use one file with TwoWaySync = true for both directions (docs/guides/dtle.md#two-way-jobs). Otherwise, "
+        }
+        None => "",
+    };
     LOOPS.finding(
         severity,
-        describe_rings(job, &named),
+        describe_rings(&spec.name.0, &named),
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
         format!(
-            "set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
+            "{for_dtle}set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
              (docs/guides/two-way.md). Alternatively, exclude the table from one of the jobs with \
              [[exclude]]. If the direction of replication has changed, run `peer purge {other}` instead"
         ),

@@ -104,6 +104,12 @@ impl JobFile {
         self.push(Content::Comment(text.replace(char::is_control, " ")));
     }
 
+    /// Returns the origin of the first line that sets one of these keys, in any table.
+    pub(crate) fn origin_of(&self, keys: &[&str]) -> Option<usize> {
+        let sets_key = |line: &&FileLine| matches!(&line.content, Content::Key(key, _) if keys.contains(&key.as_str()));
+        self.lines.iter().find(sets_key).map(|line| line.origin)
+    }
+
     /// Returns the text, and the origin of each of its lines.
     pub(crate) fn render(&self) -> (String, Vec<usize>) {
         let mut text = String::new();

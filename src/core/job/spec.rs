@@ -57,7 +57,8 @@ pub struct JobSpec {
     /// Settings of continuous verification; `None` if the job is verified only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<ContinuousSpec>,
-    /// The Nomad job that this one was converted from, without its passwords, for `nomad job inspect`.
+    /// The Nomad job that this one was converted from, without its passwords, for `nomad job inspect`. The reverse job of a
+    /// two-way file has only that job's ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported: Option<serde_json::Value>,
 }

@@ -122,6 +122,7 @@ fn next_version() -> SubmitView {
         seen_by: 2,
         peers: 3,
         adopted_epoch: None,
+        reverse: None,
         warnings: Vec::new(),
     }
 }
@@ -232,6 +233,7 @@ fn planned(text: &str) -> PlanView {
         (PlanResult::Unchanged, Vec::new(), Vec::new())
     };
     PlanView {
+        reverse: None,
         name: "orders".to_owned(),
         as_seen_by: "sh-1".to_owned(),
         result,
