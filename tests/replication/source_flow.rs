@@ -426,7 +426,7 @@ async fn p13_decoded_frames_have_no_value_of_a_masked_column() {
             Received::Failed(report) => break format!("{report:?}"),
         }
     };
-    assert!(report.contains("PEER1126"), "{report}");
+    assert!(report.contains("column `exposed` has no mask"), "{report}");
     assert_eq!(frames.matches("CONTROL").count(), 6, "{frames}");
     assert!(!(frames + &report).contains("MARKER"));
 }

@@ -50,7 +50,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     pattern.unwrap().is_match(bytes)
 }
 
-/// Returns the writable memory of a peer, through which every frame that it receives has passed.
+/// Returns the used pages of a peer's writable memory, through which every frame that it receives has passed.
 fn memory(peer: &TestPeer) -> Vec<u8> {
     let memory = File::open(format!("/proc/{}/mem", peer.pid())).unwrap();
     let mut bytes = Vec::new();
@@ -64,7 +64,10 @@ fn memory(peer: &TestPeer) -> Vec<u8> {
         let mut region = vec![0; usize::try_from(end - start).unwrap()];
         // The region may have been unmapped since it was listed.
         if memory.read_exact_at(&mut region, start).is_ok() {
-            bytes.extend(region);
+            region
+                .chunks(4096)
+                .filter(|page| *page != [0; 4096])
+                .for_each(|page| bytes.extend_from_slice(page));
         }
     }
     bytes

@@ -219,6 +219,6 @@ fn kafka_records_have_the_origin_in_their_key_and_masked_values() {
         .map(|record| format!("{} {}", record.key, record.value["after"]["v"]));
     assert_eq!(
         shown.map(|line| line.replace('"', "")).sorted().collect_vec(),
-        ["{shard:t,id:1} ***d", "{shard:t2,id:1} **z"]
+        ["{id:1,shard:t2} **z", "{id:1,shard:t} ***d"]
     );
 }

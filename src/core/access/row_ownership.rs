@@ -27,6 +27,9 @@ impl ExistingRows {
         if spec.selection.rules.iter().any(|rule| rule.merge) {
             return Self::Kept("`merge`");
         }
+        if spec.selection.rules.iter().any(|rule| rule.transforms.has_origin()) {
+            return Self::Kept("an origin column");
+        }
         if !matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {
             return Self::Kept("a `start` that skips the copy");
         }
