@@ -141,7 +141,7 @@ pub async fn set_durability(server: Server, is_durable: bool) {
     .await;
 }
 
-async fn write_backlog(workload: &Workload) {
+pub async fn write_backlog(workload: &Workload) {
     set_durability(servers().source, false).await;
     let mut conn = servers().source.conn().await;
     run(&mut conn, &format!("USE {}", workload.schemas[0])).await;

@@ -24,6 +24,7 @@ mod peers;
 mod report;
 mod resync;
 mod tpcc;
+mod transforms;
 mod workload;
 
 use std::path::PathBuf;
@@ -151,6 +152,9 @@ async fn main() {
     }
     if options.wants_part("many-jobs", "cost") || options.wants("many-jobs-frozen") {
         many_jobs::run(&options, &builds).await;
+    }
+    if options.wants("transforms") {
+        transforms::run(&options, builds.last().expect("the build under test")).await;
     }
     if options.wants("many-tables") {
         many_tables::run().await;

@@ -87,6 +87,12 @@ impl Build {
         format!("bench_meta_{}", self.name)
     }
 
+    /// Gives the peer in the source's site a key for hash masks.
+    pub fn set_mask_key(&self, secret: &str) {
+        let peer = self.cluster.peer("near-source");
+        peer.set_secret(secret, servers().source, "mask", "0123456789abcdef");
+    }
+
     /// Runs a command that must succeed.
     pub fn ask(&self, args: &[&str]) -> Value {
         let answer = self.cluster.any().json(args);

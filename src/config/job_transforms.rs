@@ -6,9 +6,7 @@ use crate::config::document::{Located, Section};
 use crate::config::fault_list::FaultList;
 use crate::config::job_tables::check_identifier;
 use crate::config::secrets::{NAME_FORM, is_name};
-use crate::core::table::transform::{
-    ADDED_TEXT_CHARS, AddedColumn, AddedValue, Constant, Mask, OnDelete, Provenance, Transforms,
-};
+use crate::core::table::transform::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
 
 const ADD_EXAMPLE: &str = "add = { shard = { from = \"schema\", origin = true } }";
 const MASK_EXAMPLE: &str = "mask = { email = { hash = { secret = \"pii\" } }, phone = { keep_last = 4 } }";
@@ -34,9 +32,9 @@ pub(crate) fn transforms(block: &Section<'_, '_>, faults: &mut FaultList) -> Tra
 
 fn added_column(name: &Located<String>, section: &Section<'_, '_>, faults: &mut FaultList) -> Option<AddedColumn> {
     let choices = [
-        ("schema", Provenance::Schema),
-        ("table", Provenance::Table),
-        ("commit-time", Provenance::CommitTime),
+        ("schema", AddedFrom::Schema),
+        ("table", AddedFrom::Table),
+        ("commit-time", AddedFrom::CommitTime),
     ];
     let value = match only_key(name, section, &["value", "from"], ADD_EXAMPLE, faults)? {
         "value" => AddedValue::Value(constant(section, faults)?),
@@ -44,7 +42,7 @@ fn added_column(name: &Located<String>, section: &Section<'_, '_>, faults: &mut 
     };
     let is_origin = section.flag_or("origin", false, faults);
     match &value {
-        AddedValue::From(Provenance::CommitTime) if is_origin => {
+        AddedValue::From(AddedFrom::CommitTime) if is_origin => {
             let expected = "an origin that is the same for all rows of a table";
             faults.value(name, "the commit time as an origin", expected, ADD_EXAMPLE);
         }

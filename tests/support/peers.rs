@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::accounts;
 use super::guard;
+use super::servers::Server;
 use super::wait::until;
 
 /// Peers that share one key; the first one starts the cluster, the others join through it.
@@ -234,6 +235,18 @@ impl TestPeer {
 
     pub fn data_dir(&self) -> PathBuf {
         self.folder.join("data")
+    }
+
+    /// Runs `peer secret set` on this peer's machine.
+    pub fn set_secret(&self, name: &str, server: Server, uses: &str, value: &str) {
+        let file = guard::folder().join(format!("{name}.secret"));
+        fs::write(&file, value).expect("the file can be written");
+        let endpoint = format!("127.0.0.1:{}", server.port);
+        let mut command = peer_command();
+        command.args(["secret", "set", name, "--for", &endpoint, "--use", uses, "--data-dir"]);
+        let input = fs::File::open(file).expect("it was just written");
+        let output = command.arg(self.data_dir()).stdin(input).output().expect("peer runs");
+        assert!(output.status.success(), "{output:?}");
     }
 
     pub fn run_file(&self) -> PathBuf {

@@ -23,16 +23,8 @@ fn hash(key: &str, value: &str) -> String {
     HEXLOWER.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), value.as_bytes()).as_ref())
 }
 
-/// Runs `peer secret set pii` on a peer's machine.
 fn set_key(cluster: &TestCluster, peer: &str, key: &str, uses: &str) {
-    let data = cluster.peers.peer(peer).data_dir();
-    let file = data.with_file_name("key.txt");
-    fs::write(&file, key).unwrap();
-    let endpoint = format!("127.0.0.1:{}", cluster.source.port);
-    let mut command = crate::support::peers::peer_command();
-    command.args(["secret", "set", "pii", "--for", &endpoint, "--use", uses, "--data-dir"]);
-    let output = command.arg(data).stdin(File::open(file).unwrap()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    cluster.peers.peer(peer).set_secret("pii", cluster.source, uses, key);
 }
 
 fn users_rule(email: &str) -> String {

@@ -29,6 +29,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::{
     ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
 };
+use crate::core::verify::recent_changes::source_keys;
 use crate::core::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
 use crate::flow::error::FlowError;
 use crate::mysql::credentials;
@@ -232,7 +233,7 @@ impl ContinuousVerifier {
         for (at, table) in known.tables.iter().enumerate() {
             let keys = due
                 .get(table.target_name())
-                .map(|keys| table.source_keys(keys))
+                .map(|keys| source_keys(table, keys))
                 .unwrap_or_default();
             if keys.is_empty() || known.report.tables[at].left_out.is_some() {
                 continue;

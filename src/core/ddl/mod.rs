@@ -1,6 +1,7 @@
 //! Schema changes: parsing the statement, and deciding what it means for the target.
 
 pub mod ddl_plan;
+pub(crate) mod mask_guard;
 pub(crate) mod online_change;
 pub mod outcome;
 pub(crate) mod policy;

@@ -3,12 +3,12 @@
 //! Used by `kafka::applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
 //! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
 
+use crate::core::ddl::mask_guard::changed_mask;
 use crate::core::ddl::online_change::mismatch_reason;
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::schema::change::TableChange;
 use crate::core::schema::safety::{Circumstances, row_risk};
-use crate::core::scope::mask_guard::changed_mask;
 use crate::core::scope::selector::TableSelector;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement, key_differs};

@@ -3,6 +3,7 @@
 pub(crate) mod auto_increment;
 pub(crate) mod cascade;
 pub mod change;
+pub(crate) mod constant;
 pub(crate) mod decimal;
 pub mod image;
 pub(crate) mod jsonb;

@@ -183,7 +183,7 @@ impl SqlCollation {
     }
 
     /// Whether the character set is known to contain every character of `text`. The server replaces other characters with `?`.
-    pub(super) fn can_encode(&self, text: &str) -> bool {
+    pub(crate) fn can_encode(&self, text: &str) -> bool {
         match self.charset() {
             "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" | "binary" => true,
             "utf8mb3" | "ucs2" => text.chars().all(|character| character.len_utf8() < 4),
@@ -192,7 +192,7 @@ impl SqlCollation {
     }
 
     /// Returns the bytes of `text` in this character set; `None` if they are not known.
-    pub(super) fn encode(&self, text: &str) -> Option<Vec<u8>> {
+    pub(crate) fn encode(&self, text: &str) -> Option<Vec<u8>> {
         if self.is_utf8() || self.is_binary() || text.is_ascii() && !self.is_wide() {
             return Some(text.into());
         }

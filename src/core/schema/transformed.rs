@@ -1,15 +1,11 @@
 //! How transforms change a table's definition (docs/algorithms/transforms.md#definition).
 
-use time::Date;
-use time::format_description::well_known::Iso8601;
-
 use super::TableDefinition;
 use super::collation::SqlCollation;
 use super::column::{ColumnDefault, ColumnDefinition};
 use super::data_type::{DataType, Sign};
 use super::expression::Expression;
 use super::index::{Index, IndexKind, KeyValue};
-use crate::core::row::decimal;
 use crate::core::sql::name::is_same_name;
 
 /// Hexadecimal digits in an HMAC-SHA256.
@@ -44,42 +40,6 @@ impl ColumnDefinition {
         Self {
             default: Some(ColumnDefault::Null),
             ..Self::new(name.to_owned(), DataType::Timestamp(6))
-        }
-    }
-
-    /// Returns the canonical bytes of a value that is given as text; `None` unless the column stores exactly that value. Supports
-    /// strings, integers, DECIMAL and DATE.
-    pub(crate) fn encode(&self, text: &str) -> Option<Vec<u8>> {
-        match self.data_type {
-            DataType::Int { bytes, sign, .. } => {
-                let number: i128 = text.parse().ok()?;
-                let count = 1_i128 << (8 * bytes);
-                let least = if sign == Sign::Signed { -count / 2 } else { 0 };
-                (least..least + count)
-                    .contains(&number)
-                    .then(|| number.to_le_bytes()[..usize::from(bytes)].to_vec())
-            }
-            DataType::Decimal { precision, scale, sign } => {
-                let number: f64 = text.parse().ok()?;
-                let is_allowed = !text.starts_with('-') || sign == Sign::Signed && number != 0.0;
-                let mut bytes = Vec::new();
-                decimal::push(&mut bytes, text.as_bytes(), precision, scale).ok()?;
-                is_allowed.then_some(bytes)
-            }
-            DataType::Date => {
-                let date = Date::parse(text, &Iso8601::DATE).ok()?;
-                let year = u32::try_from(date.year()).ok()?;
-                let packed = year << 9 | u32::from(u8::from(date.month())) << 5 | u32::from(date.day());
-                Some(packed.to_le_bytes()[..3].to_vec())
-            }
-            _ => {
-                let length = self.length()? as usize;
-                let collation = self.collation.as_ref().filter(|collation| collation.can_encode(text))?;
-                let is_padded = matches!(self.data_type, DataType::Char(_)) && text.ends_with([' ', '\0']);
-                let bytes = collation.encode(text)?;
-                let chars = if self.is_binary() { bytes.len() } else { text.chars().count() };
-                (chars <= length && !is_padded).then_some(bytes)
-            }
         }
     }
 }

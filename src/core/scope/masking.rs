@@ -10,6 +10,7 @@ use ring::hmac;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::row::constant;
 use crate::core::row::value::{little_endian, signed_little_endian};
 use crate::core::schema::collation::SqlCollation;
 use crate::core::schema::column::ColumnDefinition;
@@ -92,7 +93,7 @@ impl ColumnMask {
         match mask {
             Mask::Null if column.is_nullable => Ok(Self::Constant(None)),
             Mask::Null => Err("a nullable column for the mask \"null\""),
-            Mask::Value(value) => (column.encode(&value.to_string()))
+            Mask::Value(value) => constant::encode(column, &value.to_string())
                 .map(|bytes| Self::Constant(Some(bytes)))
                 .ok_or("a string, integer, DECIMAL or DATE column that can store the mask's value"),
             Mask::KeepLast(count) => text

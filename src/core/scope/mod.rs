@@ -3,7 +3,6 @@
 pub mod allowed_schemas;
 pub(crate) mod fan_in;
 pub mod job_scope;
-pub(crate) mod mask_guard;
 pub(crate) mod masking;
 pub(crate) mod matcher;
 pub(crate) mod name_regex;

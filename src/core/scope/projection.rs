@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::row::change::{Change, Row};
+use crate::core::row::constant::encode;
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::scope::masking::{ColumnMask, MaskKeys};
@@ -75,7 +76,7 @@ impl ProjectedColumn {
                 ..
             } => Self::CommitTime,
             TargetColumn::Added { name, constant, .. } => {
-                Self::Constant(constant.and_then(|value| added_column(name, constant).encode(&value.to_string())))
+                Self::Constant(constant.and_then(|value| encode(&added_column(name, constant), &value.to_string())))
             }
         })
     }

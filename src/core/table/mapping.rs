@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::row::change::Key;
 use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::safety::unportable_columns;
 use crate::core::schema::server::ServerVersion;
@@ -186,16 +185,6 @@ impl TableSchema {
             }
         }
         table
-    }
-
-    /// Returns those keys of the target table that have this table's origin, as keys of the source.
-    pub(crate) fn source_keys(&self, keys: &[Key]) -> Vec<Key> {
-        let origin = self.transforms().origin();
-        let origin: Vec<Vec<u8>> = origin
-            .filter_map(|(name, value)| added_column(name, Some(value)).encode(&value.to_string()))
-            .collect();
-        let stripped = keys.iter().filter_map(|key| key.0.strip_prefix(&origin[..]));
-        stripped.map(|values| Key(values.to_vec())).collect()
     }
 
     /// Whether the target keeps rows that the source deletes, without marking them.

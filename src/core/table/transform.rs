@@ -39,12 +39,12 @@ pub struct AddedColumn {
 #[serde(rename_all = "snake_case")]
 pub enum AddedValue {
     Value(Constant),
-    From(Provenance),
+    From(AddedFrom),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Provenance {
+pub enum AddedFrom {
     Schema,
     Table,
     CommitTime,
@@ -133,9 +133,9 @@ impl Transforms {
         let mut resolved = self.clone();
         for column in resolved.add.values_mut() {
             let text = match column.value {
-                AddedValue::From(Provenance::Schema) => &table.schema,
-                AddedValue::From(Provenance::Table) => &table.table,
-                AddedValue::From(Provenance::CommitTime) | AddedValue::Value(_) => continue,
+                AddedValue::From(AddedFrom::Schema) => &table.schema,
+                AddedValue::From(AddedFrom::Table) => &table.table,
+                AddedValue::From(AddedFrom::CommitTime) | AddedValue::Value(_) => continue,
             };
             column.value = AddedValue::Value(Constant::Text(text.clone()));
         }

@@ -9,14 +9,25 @@ use std::time::Duration;
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::constant::encode;
 use crate::core::row::key::key_of;
-use crate::core::table::schema::TableName;
+use crate::core::table::mapping::added_column;
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::transform::Constant;
 
 /// The capacity of the queue, in seconds' worth of keys at the configured rate. If the queue is not drained and fills up, the
 /// oldest keys are dropped.
 const SECONDS_MAX: u64 = 30;
 /// Maximum total bytes of keys, regardless of the rate.
 const BYTES_MAX: u64 = 4 << 20;
+
+/// Returns those keys of a target table that have the origin of the source table `table`, as keys of the source.
+pub(crate) fn source_keys(table: &TableSchema, keys: &[Key]) -> Vec<Key> {
+    let encoded = |(name, value): (&str, &Constant)| encode(&added_column(name, Some(value)), &value.to_string());
+    let origin: Vec<Vec<u8>> = table.transforms().origin().filter_map(encoded).collect();
+    let stripped = keys.iter().filter_map(|key| key.0.strip_prefix(&origin[..]));
+    stripped.map(|values| Key(values.to_vec())).collect()
+}
 
 /// Rows that wait to be compared again.
 #[derive(Debug, Default)]

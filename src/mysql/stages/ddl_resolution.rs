@@ -4,6 +4,7 @@
 
 use tracing::warn;
 
+use crate::core::ddl::mask_guard;
 use crate::core::ddl::online_change::swap_intent;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
@@ -13,7 +14,6 @@ use crate::core::schema::collation::SqlCollation;
 use crate::core::schema::cursor::Cursor;
 use crate::core::schema::index::{IndexOrigin, PRIMARY};
 use crate::core::schema::{StatementContext, TableDefinition, Unsupported};
-use crate::core::scope::mask_guard;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep};

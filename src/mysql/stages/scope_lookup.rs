@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::core::ddl::mask_guard;
 use crate::core::job::spec::JobSpec;
 use crate::core::schema::compare::is_unchanged;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
-use crate::core::scope::mask_guard;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::stream::position::{BinlogPosition, Position};

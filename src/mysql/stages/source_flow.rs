@@ -17,6 +17,7 @@ use tracing::info;
 
 use crate::core::check::circular;
 use crate::core::check::guard_context::GuardContext;
+use crate::core::ddl::mask_guard;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{JobSpec, Task, address};
@@ -24,7 +25,6 @@ use crate::core::job::status::{DefinitionProgress, DurablePosition, SentTotals, 
 use crate::core::resync::held_chunks::HeldChunks;
 use crate::core::scope::job_scope::RestartPermission;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
-use crate::core::scope::mask_guard;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress::Progress;

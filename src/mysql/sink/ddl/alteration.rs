@@ -8,6 +8,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
+use crate::core::ddl::mask_guard::changed_mask;
 use crate::core::ddl::online_change;
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
@@ -21,7 +22,6 @@ use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
-use crate::core::scope::mask_guard::changed_mask;
 use crate::core::sql::name::has_name;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::CopyRow;
