@@ -174,7 +174,13 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 }
             });
             let file = written.map_err(|error| refuse(name, &error))?;
-            let key = if *no_password { "client_certificate" } else { "password" };
+            let key = if *no_password {
+                "client_certificate"
+            } else if policy.uses().iter().eq([&SecretUse::Mask]) {
+                "hash"
+            } else {
+                "password"
+            };
             print_result(name, key, &endpoints, &certificates, &file, is_json);
             Ok(())
         }

@@ -81,7 +81,13 @@ pub enum SecretError {
     },
     /// The key of a hash mask is missing, too short, or not allowed as a key.
     #[error("secret `{name}` cannot be the key of a mask: {reason}")]
-    NoMaskKey { name: String, endpoint: String, reason: String },
+    NoMaskKey {
+        name: String,
+        endpoint: String,
+        reason: String,
+        /// Whether a secret has this name, which the fix must then not overwrite.
+        is_defined: bool,
+    },
     /// A file or folder is invalid, or other users can read or change it.
     #[error("cannot use `{}`: {reason}", .path.display())]
     Unusable { path: PathBuf, reason: String, fix: String },
@@ -120,6 +126,14 @@ impl SecretError {
                      exist yet, `peer grants FILE --apply` creates both the account and the secret"
                 )
             }
+            Self::NoMaskKey {
+                endpoint,
+                is_defined: true,
+                ..
+            } => format!(
+                "do not replace that secret. Create a key with a new name, with `openssl rand -hex 32 | peer secret set NAME --for \
+                 {endpoint} --use mask` in the source's site, and use that name in `mask`"
+            ),
             Self::NoMaskKey { name, endpoint, .. } => format!(
                 "on a peer in the source's site, run `openssl rand -hex 32 | peer secret set {name} --for {endpoint} --use mask`. If \
                  the key already exists, copy the secret's file instead, because every peer must use the same key"

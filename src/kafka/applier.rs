@@ -505,10 +505,7 @@ impl<'a> KafkaApplier<'a> {
         if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
             emptied.push(table.clone());
         }
-        // A truncate record would tell consumers to discard the rows of every origin.
-        for id in ids_of(&next.tables, |table| {
-            emptied.contains(&table.name) && !table.transforms().has_origin()
-        }) {
+        for id in ids_of(&next.tables, |table| emptied.contains(&table.name)) {
             self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
         }
         Ok(())

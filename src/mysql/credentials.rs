@@ -94,41 +94,61 @@ pub(crate) fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
     let forbidden = permit_use(database, SecretUse::of(task))?.and_then(|policy| policy.forbidden_schema(spec, task));
     forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, &schema)))?;
     if task == Task::Source {
-        mask_keys(database, spec.selection.mask_secrets())?;
+        for name in spec.selection.mask_secrets() {
+            mask_key(database, name)?;
+        }
     }
     Ok(())
 }
 
-/// Returns the keys in these secrets, each of which must be bound to `source` and allow the use `mask`.
-pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, secrets: impl IntoIterator<Item = &'a str>) -> Result<MaskKeys, Error> {
+/// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.
+pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
+    let uses = (tables.into_iter()).flat_map(|table| table.transforms().secrets().map(|name| (name, table.name.schema.as_str())));
     let mut keys = MaskKeys::default();
-    for name in secrets.into_iter().unique() {
-        let source = group_primaries::resolve(source)?;
-        let reason = match find(&source, name) {
-            Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => format!("it allows only {}", known.policy),
-            Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"),
-            Ok(known) => {
-                keys.insert(name, &known.text);
-                continue;
-            }
-            Err(Error::Secret { reason, .. }) if !matches!(*reason, SecretError::Unusable { .. }) => {
-                "this peer has no such secret for that server".to_owned()
-            }
-            Err(error) => return Err(error),
-        };
-        let error = SecretError::NoMaskKey {
-            name: name.to_owned(),
-            endpoint: secrets::endpoint(&source.host, source.port),
-            reason,
-        };
-        return Err(secret_error(&source, error));
+    for (name, schemas) in uses.into_group_map() {
+        let known = mask_key(source, name)?;
+        if let Some(schema) = schemas.into_iter().find(|schema| !known.policy.schemas().allows(schema)) {
+            let error = SecretError::Forbidden {
+                name: name.to_owned(),
+                allowed: known.policy.to_string(),
+                wanted: format!("the schema `{schema}`"),
+                option: format!("--schema {}", shell_word(schema)),
+            };
+            return Err(secret_error(source, error));
+        }
+        keys.insert(name, &known.text);
     }
     Ok(keys)
 }
 
+/// Returns a secret that is bound to `source` and may be used as the key of a mask.
+fn mask_key(source: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
+    let source = group_primaries::resolve(source)?;
+    let (reason, is_defined) = match find(&source, name) {
+        Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => (format!("it allows only {}", known.policy), true),
+        Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => {
+            (format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"), true)
+        }
+        Err(Error::Secret { reason, .. }) if matches!(*reason, SecretError::NotFor { .. }) => {
+            ("it is bound to another server".to_owned(), true)
+        }
+        Err(Error::Secret { reason, .. }) if matches!(*reason, SecretError::Missing { .. }) => {
+            ("this peer has no such secret".to_owned(), false)
+        }
+        found => return found,
+    };
+    let error = SecretError::NoMaskKey {
+        name: name.to_owned(),
+        endpoint: secrets::endpoint(&source.host, source.port),
+        reason,
+        is_defined,
+    };
+    Err(secret_error(&source, error))
+}
+
 /// Records in each table the keys with which this peer would hash its values.
 pub(crate) fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
-    let keys = mask_keys(source, tables.iter().flat_map(|table| table.transforms().secrets()))?;
+    let keys = mask_keys(source, &*tables)?;
     for table in tables {
         table.mask_fingerprint = keys.fingerprint(table);
     }

@@ -17,9 +17,6 @@ pub const OWN: &str = "own";
 /// The columns that transforms add.
 const ADDED: [&str; 3] = ["site", "changed_at", "deleted_at"];
 
-/// What `keep_last = 2` gives.
-const MASKED_NOTE: &str = "CONCAT(REPEAT('*', CHAR_LENGTH(note) - 2), RIGHT(note, 2))";
-
 pub struct Comparison<'a> {
     pub topology: &'a Topology,
     pub sessions: &'a mut BTreeMap<Site, Session>,
@@ -146,7 +143,11 @@ impl Comparison<'_> {
         let select = format!("SELECT {} FROM {}", columns.join(", "), self.table.name());
         let masks_note = self.topology.masks_note(self.table);
         let masked = if masks_note {
-            select.replace("note", MASKED_NOTE)
+            let kept = self.topology.kept_chars;
+            select.replace(
+                "note",
+                &format!("CONCAT(REPEAT('*', CHAR_LENGTH(note) - {kept}), RIGHT(note, {kept}))"),
+            )
         } else {
             select.clone()
         };

@@ -92,6 +92,8 @@ pub struct Topology {
     schema: String,
     /// The number of updates of the jobs so far. It changes the row filter and the size of the chunks.
     pub revision: u64,
+    /// The number of characters that the mask keeps. An operator changes it to confirm a definition that a job has looked up.
+    pub kept_chars: u64,
 }
 
 impl Topology {
@@ -104,6 +106,7 @@ impl Topology {
             is_transformed: seed / 7 % 2 == 1 && !matches!(kind, Kind::Pair | Kind::Chain),
             schema: format!("seed{seed}"),
             revision: 0,
+            kept_chars: 2,
         }
     }
 
@@ -168,7 +171,7 @@ impl Topology {
         self.kind == Kind::Shards && self.is_transformed
     }
 
-    /// Whether `note` keeps only its last two characters.
+    /// Whether `note` keeps only its last `kept_chars` characters.
     pub fn masks_note(&self, table: Table) -> bool {
         self.is_transformed && self.columns(table).is_none()
     }
@@ -186,8 +189,9 @@ impl Topology {
     /// Returns the lines of a table's rule that transform it, apart from the origin.
     fn transforms(&self, table: Table) -> String {
         let has_time = self.is_transformed && table == Table::Names && matches!(self.kind, Kind::Plain | Kind::Filtered);
+        let mask = format!("mask = {{ note = {{ keep_last = {} }} }}\n", self.kept_chars);
         let lines = [
-            (self.masks_note(table), "mask = { note = { keep_last = 2 } }\n"),
+            (self.masks_note(table), mask.as_str()),
             (self.marks_deletes(table), "on_delete = { set = \"deleted_at\" }\n"),
             (has_time, "add = { changed_at = { from = \"commit-time\" } }\n"),
         ];

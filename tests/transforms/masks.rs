@@ -8,10 +8,10 @@ use data_encoding::HEXLOWER;
 use itertools::Itertools;
 use ring::hmac;
 
-use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
+use super::{assert_equal, await_same, await_settled, await_target, cluster_with, rows, target_rows, update_rules, verify};
 use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
-use crate::support::servers::start_series;
+use crate::support::servers::{servers, start_series};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 /// Occurs in every masked value.
@@ -153,7 +153,7 @@ fn p13_masked_value_never_reaches_the_other_site() {
         "ALTER TABLE {}.users DROP CHECK users_chk_1, RENAME COLUMN email TO mail",
         &format!("INSERT INTO {{}}.users VALUES {}", row(52)),
     ]);
-    cluster.await_state("failed");
+    cluster.await_failure("PEER1125");
     assert_no_marker(&cluster, "rename");
     update_rules(&mut cluster, &users_rule("mail"));
     cluster.job_command("restart");
@@ -283,4 +283,122 @@ fn p1_unlogged_cascades_reach_tables_with_omitted_and_masked_columns() {
     await_same(&cluster, "SELECT id, parent, NULL FROM {}.child", "SELECT * FROM {}.child");
     assert_eq!(target_rows(&cluster, "SELECT * FROM {}.parent"), ["3 **b"]);
     assert_equal(&cluster);
+}
+
+const MASKED: &str =
+    "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nmask = { e = { keep_last = 1 } }\n[[tables]]\nschema = \"{}\"\n";
+
+/// Starts a job that masks `t.e`, with the rule `extra` in addition, and pauses it.
+fn paused_job(name: &str, extra: &str) -> TestCluster {
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, n VARCHAR(20), e VARCHAR(20))";
+    let rules = MASKED.replacen("mask =", &format!("{extra}mask ="), 1);
+    let cluster = cluster_with(
+        name,
+        &[create, &format!("INSERT INTO {{}}.t VALUES (1, 'n', '{MARKER}')")],
+        &rules,
+    );
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES (2, 'n', '{MARKER}')")]);
+    cluster
+}
+
+/// Whether any row that was ever written to the target has the marker. Other tests never write it there.
+fn target_has_seen_marker(cluster: &TestCluster) -> bool {
+    let logs = rows(cluster, &servers().target, "SELECT @@log_bin_basename")
+        .unwrap()
+        .remove(0);
+    let (folder, stem) = logs.rsplit_once('/').unwrap();
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut logs = paths
+        .filter(|path| path.file_stem().is_some_and(|own| own == stem))
+        .peekable();
+    assert!(logs.peek().is_some());
+    logs.any(|path| contains(&fs::read(path).unwrap(), MARKER))
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_update_that_anticipates_a_schema_change_does_not_unmask_the_backlog() {
+    let cases = [
+        ("RENAME TABLE {}.t TO {}.t2", MASKED.replace("\"t\"", "\"t2\""), "t2"),
+        (
+            "ALTER TABLE {}.t DROP e",
+            MASKED.replace("mask = { e = { keep_last = 1 } }\n", ""),
+            "t",
+        ),
+        (
+            "ALTER TABLE {}.t CHANGE e n VARCHAR(20), CHANGE n e VARCHAR(20)",
+            MASKED.replace("{ e =", "{ n ="),
+            "t",
+        ),
+    ];
+    for (statement, rules, table) in cases {
+        let mut cluster = paused_job("backlog", "");
+        cluster.on_source(&[statement]);
+        update_rules(&mut cluster, &rules);
+        cluster.job_command("resume");
+        await_target(&cluster, &format!("SELECT id FROM {{}}.{table}"), &["1", "2"]);
+        assert_equal(&cluster);
+        assert!(!target_has_seen_marker(&cluster), "{statement}");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_changes_that_the_job_has_not_seen_do_not_unmask_a_column() {
+    for statement in [
+        "RENAME TABLE {}.t TO {}.t2",
+        "ALTER TABLE {}.t CHANGE e e_old VARCHAR(20), ADD e VARCHAR(20) AFTER n",
+        "ALTER TABLE {}.t CHANGE e n VARCHAR(20), CHANGE n e VARCHAR(20)",
+    ] {
+        let cluster = paused_job("unseen", "");
+        // The job cannot continue, so the resynchronization skips the statement.
+        cluster.on_source(&["SET binlog_format = STATEMENT", "UPDATE {}.t SET id = id + 10", statement]);
+        cluster.job_command("resume");
+        cluster.await_failure("PEER1318");
+        let dry_run = cluster.peers.any().cli(&["resync", &cluster.job.name, "--dry-run"]);
+        assert!(!contains(&[dry_run.stdout, dry_run.stderr].concat(), MARKER), "{statement}");
+        cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+        cluster.await_failure("PEER1126");
+        assert!(!target_has_seen_marker(&cluster), "{statement}");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_archive_keeps_its_rows_and_values_when_a_masked_column_is_renamed() {
+    let soft = "on_delete = { set = \"deleted_at\" }\n";
+    let mut cluster = paused_job("follows", soft);
+    cluster.on_source(&[
+        "DELETE FROM {}.t WHERE id = 1",
+        "ALTER TABLE {}.t CHANGE e mail VARCHAR(20)",
+        "INSERT INTO {}.t VALUES (3, 'n', 'abc')",
+        "DELETE FROM {}.t WHERE id = 3",
+    ]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1125");
+    update_rules(&mut cluster, &MASKED.replace("mask = { e", &format!("{soft}mask = {{ mail")));
+    cluster.job_command("restart");
+    let archive = "SELECT id, mail, deleted_at IS NULL FROM {}.t";
+    await_target(&cluster, archive, &["1 *********7 0", "2 *********7 1", "3 **c 0"]);
+    assert_equal(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn copy_of_a_masked_table_and_a_hidden_mask_are_refused() {
+    let mut cluster = paused_job("copied", "");
+    cluster.on_source(&["CREATE TABLE {}.backup AS SELECT id, 'harmless' AS e FROM {}.t"]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1126");
+    let named = "[[tables]]\nschema = \"{}\"\ntable = \"backup\"\n";
+    update_rules(&mut cluster, &format!("{named}{MASKED}"));
+    cluster.job_command("restart");
+    await_target(&cluster, "SELECT * FROM {}.backup", &["1 harmless", "2 harmless"]);
+
+    cluster.job.extra = cluster.expand(&format!("[[tables]]\nschema = \"{{}}\"\ntable = \"/.*/\"\n{MASKED}"));
+    let refusal = cluster.refusal(&["submit", "--update", &cluster.file()]);
+    assert!(refusal.contains("the first matching entry applies"), "{refusal}");
 }

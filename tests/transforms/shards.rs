@@ -122,6 +122,24 @@ fn shard_is_truncated_dropped_renamed_and_added_again_by_itself() {
     update_rules(&mut cluster, &format!("{MERGED}{ORIGIN}"));
     await_shards(&cluster, &[0, 1, 3, 5], "id, u, v");
     assert_equal(&cluster);
+
+    // Its rows also keep a column that all remaining shards drop.
+    update_rules(
+        &mut cluster,
+        &format!("{MERGED}{ORIGIN}[[exclude]]\nschema = \"{{}}\"\ntable = \"o_3\"\n"),
+    );
+    await_settled(&cluster);
+    for shard in [0, 1, 5] {
+        cluster.on_source(&[
+            &format!("ALTER TABLE {{}}.o_{shard} DROP v"),
+            &format!("INSERT INTO {{}}.o_{shard} VALUES (9, 9)"),
+        ]);
+    }
+    assert_equal(&cluster);
+    assert_eq!(
+        target_rows(&cluster, "SELECT id, v FROM {}.o WHERE shard = 'o_3'"),
+        ["2 7", "3 7"]
+    );
 }
 
 #[test]
@@ -211,8 +229,9 @@ fn kafka_records_have_the_origin_in_their_key_and_masked_values() {
             .refusal(&["submit", &cluster.kafka_job_file("debezium.query = true")])
             .contains("real values")
     );
-    cluster.start_kafka_job("");
+    cluster.start_kafka_job("key_columns = { \"{}.t\" = [\"id\"] }\ndebezium.truncates = true");
     cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t2 VALUES (1, 'xyz')"]);
+    cluster.await_applied();
     let records = cluster.records("t", 2);
     let shown = records
         .iter()

@@ -65,12 +65,17 @@ fn delete_marks_the_row_and_a_later_insert_revives_it() {
     cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t VALUES (3, 33)", "DROP TABLE {}.bag"]);
     let counts = "SELECT COUNT(*), COUNT(deleted_at) FROM {}.t UNION ALL SELECT COUNT(*), COUNT(deleted_at) FROM {}.bag";
     await_target(&cluster, counts, &["6 5", "2 2"]);
+    cluster.on_source(&[keyless, "INSERT INTO {}.bag VALUES (1)"]);
+    await_target(&cluster, counts, &["6 5", "3 2"]);
+
+    cluster.on_source(&["ALTER TABLE {}.t DROP PRIMARY KEY, ADD PRIMARY KEY (u)"]);
+    cluster.await_failure("PEER1318");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p15_repairs_mark_extra_rows_and_keep_deleted_ones() {
-    let cluster = cluster_with("softfix", &[CREATE, "INSERT INTO {}.t VALUES (1, 1), (2, 2)"], SOFT);
+    let mut cluster = cluster_with("softfix", &[CREATE, "INSERT INTO {}.t VALUES (1, 1), (2, 2)"], SOFT);
     cluster.start_job();
     cluster.on_source(&["DELETE FROM {}.t WHERE id = 1"]);
     await_target(&cluster, ROWS, &["1 1 deleted", "2 2 live"]);
@@ -93,6 +98,15 @@ fn p15_repairs_mark_extra_rows_and_keep_deleted_ones() {
     await_target(&cluster, ROWS, &repaired);
     assert_equal(&cluster);
     assert_eq!(target_rows(&cluster, "SELECT * FROM {}.t WHERE id = 1"), first);
+
+    // Removing the setting does not empty the archive.
+    update_rules(&mut cluster, "[[tables]]\nschema = \"{}\"\n");
+    cluster.await_state("failed");
+    assert_eq!(target_rows(&cluster, ROWS), repaired);
+    update_rules(&mut cluster, SOFT);
+    cluster.job_command("restart");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 9)"]);
+    await_target(&cluster, ROWS, &["1 9 live", "2 2 live", "3 3 deleted"]);
 }
 
 #[test]
@@ -121,7 +135,8 @@ fn p1_soft_deletes_survive_kills_a_resync_and_a_dropped_partition() {
     }
     assert_equal(&cluster);
     writer.stop();
-    cluster.on_source(&["INSERT IGNORE INTO {}.t VALUES (7, 7)", "ALTER TABLE {}.t DROP PARTITION low"]);
+    cluster.on_source(&["INSERT IGNORE INTO {}.t VALUES (7, 7)", "ALTER TABLE {}.t DROP PARTITION low",
+        "ALTER TABLE {}.t REORGANIZE PARTITION high INTO (PARTITION low VALUES LESS THAN (60), PARTITION high VALUES LESS THAN MAXVALUE)"]);
     await_same(
         &cluster,
         "SELECT * FROM {}.t",

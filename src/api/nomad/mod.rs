@@ -39,6 +39,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::record::{HoldKind, JobRecord};
+use crate::core::job::spec::JobSpec;
 use crate::dtle::REVERSE_SUFFIX;
 
 const VALIDATE_PATH: &str = "/v1/validate/job";
@@ -242,7 +243,8 @@ impl NomadCall {
     /// The caller may not change all of them.
     fn both_directions(&self, job: &JobName) -> Result<Vec<Arc<JobRecord>>, CommandError> {
         let reverse = live_job(&self.peer, &JobName(format!("{job}{REVERSE_SUFFIX}"))).ok();
-        let reverse = reverse.filter(|record| record.job_spec().is_some_and(|spec| spec.has_loop_guard()));
+        let is_reverse = |spec: JobSpec| spec.has_loop_guard() && spec.imported.is_some();
+        let reverse = reverse.filter(|record| record.job_spec().is_some_and(is_reverse));
         let records: Vec<_> = live_job(&self.peer, job).into_iter().chain(reverse).collect();
         for record in &records {
             Access::write(Role::Operator, AccessScope::Job(&record.name)).check(&self.context.caller)?;

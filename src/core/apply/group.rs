@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
-use crate::core::apply::soft_delete::soften;
+use crate::core::apply::soft_delete::mark_deleted;
 use crate::core::row::auto_increment::counter_column;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::{RowError, RowLayout};
@@ -304,7 +304,7 @@ impl Grouper {
             if change.images().1.is_none()
                 && let Some(table) = self.tables.get(change.table())
             {
-                soften(change, table, part.commit_us).map_err(|reason| FoldError::BadRow {
+                mark_deleted(change, table, part.commit_us).map_err(|reason| FoldError::BadRow {
                     table: table.schema.name.clone(),
                     reason,
                 })?;

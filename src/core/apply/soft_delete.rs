@@ -10,7 +10,7 @@ use crate::core::table::transform::{ColumnRole, timestamp_bytes};
 ///
 /// # Errors
 /// The row does not match the table's layout.
-pub(crate) fn soften(change: &mut Change, target: &GroupTable, unix_us: u64) -> Result<(), RowError> {
+pub(crate) fn mark_deleted(change: &mut Change, target: &GroupTable, unix_us: u64) -> Result<(), RowError> {
     if target.schema.column_with(ColumnRole::DeletedAt).is_none() {
         return Ok(());
     }

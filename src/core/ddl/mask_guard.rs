@@ -5,7 +5,9 @@
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::schema::TableDefinition;
 use crate::core::schema::change::ChangeIntent;
+use crate::core::scope::selection::NamePattern;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::sql::name::{has_name, is_same_name};
@@ -14,23 +16,33 @@ use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::compatibility::can_store;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 
+const APPLY_UPDATE: &str = "run `peer submit --update FILE` and `peer restart JOB`";
+
 /// Checks a resolved schema change. `tables` are the job's tables before it.
 ///
 /// # Errors
 /// A column that the job would send unmasked may hold the values of a masked column.
 pub(crate) fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
     let known = |name: &TableName| tables.iter().find(|table| table.name == *name);
+    let mapped = || match ddl.resolved_table().map(|table| with_map(table.clone(), wanted, &[])) {
+        // The sink reports any other fault, because it may skip the statement.
+        Some(Err(faults)) => match faults.into_iter().find(|fault| fault.code == ErrorCode::InvalidTransform) {
+            Some(fault) => Err(Fault {
+                fix: fault.fix.map(|fix| format!("{fix}, then {APPLY_UPDATE}")),
+                ..fault
+            }),
+            None => Ok(None),
+        },
+        mapped => Ok(mapped.and_then(Result::ok)),
+    };
     for step in &ddl.steps {
         match step {
             DdlStep::Execute { table } | DdlStep::Swap { table, .. } => {
-                // The sink refuses a definition that does not fit the job's rules.
-                let after = ddl
-                    .resolved_table()
-                    .and_then(|after| with_map(after.clone(), wanted, &[]).ok());
-                if let Some((before, after)) = known(table).zip(after) {
+                if let Some((before, after)) = known(table).zip(mapped()?) {
                     check_altered(before, &after, &ddl.intent, matches!(step, DdlStep::Swap { .. }))?;
                 }
             }
+            DdlStep::Create { .. } => mapped()?.map_or(Ok(()), |new| check_new(&new, tables, wanted))?,
             DdlStep::Exchange { table, with, .. } => {
                 if let Some((one, other)) = known(table).zip(known(with)) {
                     check_replaced(one, other)?;
@@ -50,6 +62,9 @@ pub(crate) fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelecto
                 for before in former.chain([table]).filter_map(known) {
                     check_replaced(before, &by.table)?;
                 }
+                if known(table).is_none() {
+                    check_new(&by.table, tables, wanted)?;
+                }
             }
             _ => {}
         }
@@ -64,16 +79,66 @@ pub(crate) fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelecto
 /// Same as `check_ddl`.
 pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Fault> {
     let after = change.scope.selector();
-    for known in tables.iter().filter(|table| !table.transforms().mask.is_empty()) {
-        let [old, new] = [before, &after].map(|selector| {
-            let rule = selector.choice(&known.name).and_then(|chosen| chosen.rule);
+    for new in change.copied.iter().map(|by| &by.table) {
+        let [old_rule, new_rule] = [before, &after].map(|selector| {
+            let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
             rule.map(|rule| (rule.columns, rule.transforms.mask))
         });
-        if let Some(by) = change.copied.iter().find(|by| by.table.name == known.name && old == new) {
-            check_replaced(known, &by.table)?;
+        match tables.iter().find(|known| known.name == new.name) {
+            _ if old_rule != new_rule => {}
+            Some(known) => check_replaced(known, new)?,
+            None => check_new(new, tables, &after)?,
         }
     }
     Ok(())
+}
+
+/// Whether an update only adapts a table's masks to columns that the source has renamed or dropped. The table then keeps its mapping
+/// until the stream reaches that statement, and need not be resynchronized. `present` is the table as the source has it now.
+pub(crate) fn follows_schema_change(
+    known: &TableSchema,
+    present: &TableSchema,
+    before: &TableSelector,
+    after: &TableSelector,
+) -> bool {
+    let rule = |selector: &TableSelector| {
+        let mut rule = selector.choice(&known.name)?.rule?;
+        let masks = std::mem::take(&mut rule.transforms.mask);
+        Some((masks, (rule, selector.selection.skip.clone())))
+    };
+    let (Some((old, old_rest)), Some((new, new_rest))) = (rule(before), rule(after)) else {
+        return false;
+    };
+    let has = |table: &TableSchema, name: &str| table.definition.column(name).is_some();
+    let mut changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+    old_rest == new_rest && old != new && changed.all(|name| has(known, name) != has(present, name))
+}
+
+/// Checks that a new mapping of the same definition sends no column that was masked.
+///
+/// # Errors
+/// Same as `check_ddl`.
+pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+    let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
+    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+}
+
+/// Checks that the columns that a query has read by name still are the job's columns. `live` is the source's definition after the query.
+///
+/// # Errors
+/// The columns have another order, so they may have exchanged their names.
+pub(crate) fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Fault> {
+    let position = |column: &Column| live.columns.iter().position(|own| is_same_name(&own.name, &column.name));
+    if table.columns.iter().filter_map(position).is_sorted() {
+        return Ok(());
+    }
+    Err(Fault::new(
+        ErrorCode::MaskAtRisk,
+        format!("table {}", table.name),
+        "columns in another order than the job knows, so that an unmasked name may now hold masked values",
+        "the definition that the job has",
+        "repeat the command when the job has applied the source's schema changes",
+    ))
 }
 
 /// Checks a definition that another peer has sent with a request to read the table.
@@ -90,7 +155,15 @@ pub(crate) fn check_request(table: &TableSchema, wanted: &TableSelector) -> Resu
         let map = table.map.as_ref().filter(|_| !table.transforms().mask.is_empty());
         map.map(|map| (map.columns.clone(), map.filter.clone(), map.transforms.clone()))
     };
-    if wanted.choice(&table.name).is_some() && expected.is_some_and(|expected| shown(&expected) == shown(table)) {
+    // The source may fold the name to that of a table with masks.
+    let masks = |name: &TableName| {
+        wanted
+            .choice(name)
+            .and_then(|chosen| chosen.rule)
+            .map(|rule| rule.transforms.mask)
+    };
+    let is_alias = masks(&table.name.folded()).is_some_and(|own| !own.is_empty()) && table.transforms().mask.is_empty();
+    if wanted.choice(&table.name).is_some() && !is_alias && expected.is_some_and(|expected| shown(&expected) == shown(table)) {
         return Ok(());
     }
     Err(Fault::new(
@@ -107,38 +180,49 @@ fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
     // A tool copies the rows itself, so the log does not show which column received those of a column that it has changed.
     let is_moved = is_by_tool && masked.keys().any(|name| has_name(&intent.dropped_columns, name));
     let is_exposed = |column: &&Column| match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
-        Some(old) => masked.contains_key(&old.name),
+        Some(old) => before.transforms().mask_of(&old.name).is_some(),
         None => is_moved,
     };
     let exposed = clear_columns(after).find(is_exposed);
     exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
 }
 
-/// Without the statement, a clear column is harmless only if it was clear before and has kept its order, or if it has been appended to
-/// a table that still has all its masked columns.
+/// Without the statement, a clear column is known to be harmless only if it was clear before, and has kept its order.
 fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
-    let masked = &before.transforms().mask;
-    if masked.is_empty() {
+    if before.transforms().mask.is_empty() {
         return Ok(());
     }
+    check_remapped(before, after)?;
     let position = |table: &TableSchema, name: &str| table.columns.iter().position(|own| is_same_name(&own.name, name));
-    let has_masked = masked.keys().all(|name| position(after, name).is_some());
     let old: Vec<Option<usize>> = after.columns.iter().map(|column| position(before, &column.name)).collect();
     let is_exposed = |column: &&Column| {
         let at = position(after, &column.name).expect("it is one of the table's columns");
         let mut earlier = old[..at].iter().flatten();
         let mut later = old[at + 1..].iter().flatten();
-        match old[at] {
-            Some(own) => {
-                masked.contains_key(&before.columns[own].name)
-                    || earlier.any(|other| *other > own)
-                    || later.any(|other| *other < own)
-            }
-            None => !has_masked || later.next().is_some(),
-        }
+        old[at].is_none_or(|own| earlier.any(|other| *other > own) || later.any(|other| *other < own))
     };
     let exposed = clear_columns(after).find(is_exposed);
     exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+}
+
+/// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
+/// a rule names it.
+fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+    let rule = wanted.choice(&new.name).and_then(|chosen| chosen.rule);
+    if rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_)))) {
+        return Ok(());
+    }
+    let is_similar = |known: &&TableSchema| (known.transforms().mask.keys()).all(|name| new.definition.column(name).is_some());
+    let masked = tables.iter().filter(|known| !known.transforms().mask.is_empty());
+    masked.filter(is_similar).try_for_each(|known| {
+        check_remapped(known, new).map_err(|fault| Fault {
+            fix: format!(
+                "exclude the table, or add a [[tables]] entry that names it, with or without masks; then {APPLY_UPDATE}"
+            )
+            .into(),
+            ..fault
+        })
+    })
 }
 
 fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
@@ -155,8 +239,10 @@ fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Fault
             column.name, before.name
         ),
         "masked values only in masked columns",
-        "in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`, or exclude the table; \
-         then run `peer submit --update`",
+        format!(
+            "in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`, or exclude the \
+             table; then {APPLY_UPDATE}"
+        ),
     )
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::core::ddl::mask_guard;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
@@ -267,7 +268,9 @@ impl DdlOutcome {
             |table: &TableSchema| reshape::moved(table, &name_after(&table.name), |parent| parent_after(&table.name, parent));
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(&self.gtid)) {
             let left_out = entry.table.map.as_ref().map_or(&[][..], |map| &map.left_out);
-            entry.table = with_map(moved(&entry.table), wanted, left_out)?;
+            let table = with_map(moved(&entry.table), wanted, left_out)?;
+            mask_guard::check_remapped(&entry.table, &table).map_err(|fault| vec![fault])?;
+            entry.table = table;
             entry.copy.iter_mut().for_each(|row| row.table.clone_from(&entry.table.name));
         }
         for ghost in self.catalog.ghosts_mut() {

@@ -16,6 +16,7 @@ use crate::core::format::topic::TopicList;
 use crate::core::format::transaction::TransactionEvents;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::table::transform::ColumnRole;
 
 /// Encodes the rows of a fixed set of tables. A schema change requires a new encoder.
 #[derive(Debug)]
@@ -203,6 +204,10 @@ impl Encoder {
     /// The table is unknown, or the record is too large.
     pub fn truncate(&mut self, table: SchemaId, source: &RecordSource<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
         let table = table_of(&self.tables, table)?;
+        // The record would tell consumers to discard the rows of every origin.
+        if table.schema().column_with(ColumnRole::Origin).is_some() {
+            return Ok(());
+        }
         self.output.control(ControlEvent::Truncate(table), &source.for_ddl(), out)
     }
 

@@ -38,6 +38,9 @@ pub enum FormatError {
     },
     #[error("a row image of table {table} lacks columns or contains a partial JSON update, but a record needs the whole row")]
     PartialImage { table: TableName },
+    /// The records of one shard could be revoked only by a truncate record, which would affect all shards.
+    #[error("table {table} has an origin column, but no key")]
+    KeylessShard { table: TableName },
     /// A record exceeds its topic's size limit, even after the `oversized` policy was applied.
     #[error("a record of {bytes} bytes exceeds the limit of {bytes_max} bytes for topic `{topic}`")]
     TooLarge { topic: String, bytes: usize, bytes_max: usize },
@@ -56,8 +59,9 @@ impl FormatError {
             Self::TopicName { .. } => "change `topic_prefix` or `topic` in [sink]".into(),
             Self::TopicCollision { .. } => "rename a table with `to` in [[tables]], or change `topic` in [sink]".into(),
             Self::UnknownColumn { option, .. } => {
-                format!("correct `{option}` in [sink]; use the column names as they appear in the records")
+                format!("correct `{option}` in [sink]; use the column names as they appear in the records, and no commit time")
             }
+            Self::KeylessShard { .. } => "add a primary key on the source, or give each shard its own topic".into(),
             Self::FieldCollision { .. } => {
                 "rename one of the columns with `to.columns` in [[tables]], or remove `names` from [sink.debezium]".into()
             }

@@ -13,6 +13,7 @@ use crate::core::format::topic::TopicList;
 use crate::core::row::change::Row;
 use crate::core::row::layout::RowLayout;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::transform::ColumnRole;
 
 /// The raw bytes of each column of a row; `None` for NULL.
 pub(super) type RawValues<'a> = [Option<&'a [u8]>];
@@ -46,7 +47,13 @@ impl RecordTable {
     ) -> Result<Self, FormatError> {
         let name = &schema.name;
         let columns = declared_columns(schema).map(|(column, declaration)| RecordColumn::new(name, column, declaration));
-        let key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
+        let mut key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
+        let origin = (0..schema.columns.len()).filter(|at| schema.role(*at) == Some(ColumnRole::Origin));
+        if schema.key.is_none() && origin.clone().next().is_some() {
+            return Err(FormatError::KeylessShard { table: name.clone() });
+        }
+        let missing: Vec<usize> = origin.filter(|at| !key.is_empty() && !key.contains(at)).collect();
+        key.splice(..0, missing);
         let partition_rule = match selected_columns(schema, &spec.partition_columns, "partition_columns")? {
             Some(columns) => PartitionRule::Columns(columns),
             None if key.is_empty() || spec.partition == Partitioning::Table => PartitionRule::Table,
@@ -206,11 +213,14 @@ fn selected_columns(table: &TableSchema, lists: &ColumnLists, option: &'static s
     let ordinal = |name: &String| {
         let mut columns = table.columns.iter();
         let found = columns.position(|column| column.name.to_lowercase() == name.to_lowercase());
-        found.ok_or_else(|| FormatError::UnknownColumn {
-            table: table.name.clone(),
-            column: name.clone(),
-            option,
-        })
+        // A before image has no commit time.
+        found
+            .filter(|at| table.is_compared(*at))
+            .ok_or_else(|| FormatError::UnknownColumn {
+                table: table.name.clone(),
+                column: name.clone(),
+                option,
+            })
     };
     let names = lists.get(&full_name(&table.name));
     names.map(|names| names.iter().map(ordinal).collect()).transpose()

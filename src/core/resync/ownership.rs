@@ -66,7 +66,7 @@ pub(crate) struct TableOwnership {
     pub rows: OwnedRows,
     pub writers: OtherWriters,
     /// Whether the table also holds rows of other origins, or rows that are marked as deleted.
-    is_partial: bool,
+    has_other_rows: bool,
     /// The columns that only the target has.
     pub foreign_columns: Vec<String>,
     /// The indexes that only the target has.
@@ -82,7 +82,7 @@ impl TableOwnership {
         Self {
             rows: OwnedRows::new(table, writers),
             writers,
-            is_partial: table.transforms().is_partial(),
+            has_other_rows: table.transforms().shares_table(),
             foreign_columns: columns
                 .filter(|name| given.iter().all(|given| given.column(name).is_none()))
                 .cloned()
@@ -96,7 +96,7 @@ impl TableOwnership {
 
     /// Whether every row is the job's, so that it may discard the values of a column.
     pub(crate) fn has_all_rows(&self) -> bool {
-        self.rows == OwnedRows::All && !self.is_partial
+        self.rows == OwnedRows::All && !self.has_other_rows
     }
 
     /// Whether the table has no rows or writers besides the job's, so that a staging table may replace it.

@@ -208,6 +208,11 @@ impl TableDefinition {
             .min_by_key(|index| (index.kind, &index.name))
     }
 
+    /// Whether the table has a unique key besides its row key.
+    pub fn has_secondary_unique(&self) -> bool {
+        self.indexes.iter().filter(|index| index.is_unique()).count() > usize::from(self.row_key().is_some())
+    }
+
     /// Returns the distinct tables that foreign keys refer to, in order.
     pub fn parents(&self) -> Vec<&TableName> {
         let mut parents: Vec<&TableName> = self.foreign_keys.iter().map(|key| &key.parent).collect();

@@ -13,9 +13,9 @@ const HASH_CHARS: u32 = 64;
 
 impl ColumnDefinition {
     /// Returns a NOT NULL column that compares text exactly, apart from trailing spaces.
-    pub(crate) fn text(name: &str, chars: u32, charset: &str) -> Self {
+    pub(crate) fn text(name: &str, chars: u32) -> Self {
         Self {
-            collation: SqlCollation::named(&format!("{charset}_bin")).ok(),
+            collation: SqlCollation::named("utf8mb4_bin").ok(),
             states_collation: true,
             is_nullable: false,
             ..Self::new(name.to_owned(), DataType::VarChar(chars))
@@ -74,7 +74,7 @@ impl TableDefinition {
                 *column = ColumnDefinition {
                     is_nullable: column.is_nullable,
                     is_invisible: column.is_invisible,
-                    ..ColumnDefinition::text(&column.name, HASH_CHARS, "ascii")
+                    ..ColumnDefinition::text(&column.name, HASH_CHARS)
                 };
             }
             column.default = column.is_nullable.then_some(ColumnDefault::Null);

@@ -8,6 +8,7 @@ use crate::core::filter::row_filter::RowFilter;
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::schema::partition::Partitioning;
 use crate::core::scope::masking::{ColumnMask, MaskKeys};
+use crate::core::scope::matcher::Matcher;
 use crate::core::scope::selection::{SelectedTable, TableRule};
 use crate::core::scope::selector::TableSelector;
 use crate::core::sql::name::{has_name, is_same_name};
@@ -49,6 +50,7 @@ pub(crate) fn map_without(
         Some((parent.clone(), targets?.pop()?))
     };
     let mut transforms = transforms(table, chosen, &mut faults);
+    faults.extend(hidden_masks(table, chosen, wanted));
     let mut skip = wanted.selection.skip.clone();
     if transforms.on_delete == OnDelete::Skip {
         transforms.on_delete = OnDelete::Apply;
@@ -174,6 +176,32 @@ fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Faul
         faults.push(transform_fault(table, found, &column_names(table)));
     }
     transforms
+}
+
+/// Returns a fault for each column that the table's rule would send although a later rule that also matches the table masks it.
+fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Vec<Fault> {
+    let Some(own) = &chosen.rule else { return Vec::new() };
+    let matches = |rule: &&TableRule| Matcher::new(&rule.which).is_ok_and(|matcher| matcher.captures(&table.name).is_some());
+    let masking = wanted.selection.rules.iter().filter(|rule| !rule.transforms.mask.is_empty());
+    let is_sent = |name: &&String| {
+        ordinal(table, name).is_some()
+            && (own.columns.is_empty() || has_name(&own.columns, name))
+            && own.transforms.mask_of(name).is_none()
+    };
+    let fault = |rule: &TableRule, name: &String| Fault {
+        fix: "move the entry with the mask before the other one, because the first matching entry applies".into(),
+        ..transform_fault(
+            table,
+            format!(
+                "a mask for `{name}` in the entry for {}, but the entry for {} applies",
+                rule.which, own.which
+            ),
+            "masks in the first entry that matches the table",
+        )
+    };
+    (masking.filter(matches))
+        .flat_map(|rule| rule.transforms.mask.keys().filter(is_sent).map(move |name| fault(rule, name)))
+        .collect()
 }
 
 /// Returns a fault for each mask or added column that does not fit the table.

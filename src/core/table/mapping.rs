@@ -108,7 +108,7 @@ impl TableMap {
 
     /// Whether the target's table holds exactly the rows of the source's.
     pub fn has_all_rows(&self) -> bool {
-        self.filter.is_none() && self.skip.is_empty() && !self.merge && !self.transforms.is_partial()
+        self.filter.is_none() && self.skip.is_empty() && !self.merge && !self.transforms.shares_table()
     }
 
     /// Whether a foreign key's cascade changes the same rows on the target as on the source, provided that the key exists there.
@@ -181,7 +181,7 @@ impl TableSchema {
             key.columns.drain(..origin);
             let indexes = Arc::make_mut(&mut table.definition).indexes.iter_mut();
             for index in indexes.filter(|index| index.name == key.index) {
-                index.parts.drain(..origin);
+                index.parts.drain(..origin.min(index.parts.len()));
             }
         }
         table
@@ -335,8 +335,7 @@ impl TableSchema {
         }
         if map.transforms.changes_columns() {
             self.roles = roles;
-            let unique_keys = self.definition.indexes.iter().filter(|index| index.is_unique()).count();
-            self.has_secondary_unique = unique_keys > usize::from(self.key.is_some());
+            self.has_secondary_unique = self.definition.has_secondary_unique();
         }
     }
 
@@ -370,7 +369,7 @@ fn sibling(live: &TableName, suffix: &str) -> TableName {
 pub(crate) fn added_column(name: &str, constant: Option<&Constant>) -> ColumnDefinition {
     match constant {
         Some(Constant::Integer(_)) => ColumnDefinition::integer(name),
-        Some(Constant::Text(_)) => ColumnDefinition::text(name, ADDED_TEXT_CHARS, "utf8mb4"),
+        Some(Constant::Text(_)) => ColumnDefinition::text(name, ADDED_TEXT_CHARS),
         None => ColumnDefinition::timestamp(name),
     }
 }
@@ -395,6 +394,10 @@ pub(crate) fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<
             .iter()
             .map(|mapped| (table.columns[mapped.at].name.as_str(), mapped.name.as_str()));
         definition.select_columns(&pairs.collect::<Vec<_>>())?;
+    }
+    if map.transforms.shares_table() {
+        // The source drops and adds partitions by itself, whereas the target's would hold rows that must stay.
+        definition.partitioning = None;
     }
     if map.transforms.deleted_at().is_some() {
         definition.relax_unique_keys();

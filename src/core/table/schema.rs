@@ -15,7 +15,7 @@ use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::data_type::{DataType, Sign};
 use crate::core::schema::literal::Literal;
 pub use crate::core::sql::name::TableName;
-use crate::core::table::mapping::TableMap;
+use crate::core::table::mapping::{self, TableMap};
 use crate::core::table::transform::ColumnRole;
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
@@ -86,6 +86,12 @@ impl<'de> Deserialize<'de> for TableSchema {
         if of_key.chain(of_map).chain(of_defaults).any(|at| *at >= table.columns.len()) {
             return Err(serde::de::Error::custom("a column ordinal is out of range"));
         }
+        if let Some(map) = table.map.as_deref().filter(|map| map.transforms.changes_columns()) {
+            let has_all = |mapped: TableDefinition| mapped.columns.len() == map.target_columns().count();
+            if map.columns.is_empty() || !mapping::definition(&table, Some(map)).is_ok_and(has_all) {
+                return Err(serde::de::Error::custom("the transforms do not fit the table"));
+            }
+        }
         Ok(table)
     }
 }
@@ -151,9 +157,8 @@ impl TableSchema {
             index: index.name.clone(),
             columns: index.columns().filter_map(ordinal).collect(),
         });
-        let unique_keys = definition.indexes.iter().filter(|index| index.is_unique()).count();
         let mut table = Self {
-            has_secondary_unique: unique_keys > usize::from(key.is_some()),
+            has_secondary_unique: definition.has_secondary_unique(),
             key,
             ..Self::new(name, Column::all(&definition), 0)
         };

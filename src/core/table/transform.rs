@@ -189,17 +189,22 @@ impl Transforms {
     }
 
     /// Whether the target table also holds rows of other origins, or deleted rows.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub(crate) fn shares_table(&self) -> bool {
         self.has_origin() || self.deleted_at().is_some()
+    }
+
+    /// Returns the row filter that selects the rows with this origin on the target; `None` without an origin.
+    pub(crate) fn origin_filter(&self) -> Option<String> {
+        let equalities = self
+            .origin()
+            .map(|(name, value)| format!("{} = {}", quoted(name), value.literal()));
+        equalities.reduce(|one, other| format!("{one} AND {other}"))
     }
 
     /// Returns the row filter that selects the source table's current rows on the target; `None` if these are all rows.
     pub(crate) fn part_filter(&self) -> Option<String> {
-        let origin = self
-            .origin()
-            .map(|(name, value)| format!("{} = {}", quoted(name), value.literal()));
         let live = self.deleted_at().map(|name| format!("{} IS NULL", quoted(name)));
-        origin.chain(live).reduce(|one, other| format!("{one} AND {other}"))
+        (self.origin_filter().into_iter().chain(live)).reduce(|one, other| format!("{one} AND {other}"))
     }
 
     /// Whether the target's storage engine gives a row the right values when it repeats a foreign key's cascade.

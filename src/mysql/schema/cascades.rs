@@ -76,10 +76,10 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
              cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes"
                 .into(),
         fix: format!(
-            "add {} to the job and remove `where`, `to.columns`, `merge`, `on_delete`, `filter.skip`, origin and commit time \
-             columns from both tables, and neither omit nor mask the key's columns; or \
-             exclude {}; or run MySQL 9.6 or later without innodb_native_foreign_keys",
-            cascade.parent, child.name
+            "change the foreign key to RESTRICT; or run MySQL 9.6 or later without innodb_native_foreign_keys; or exclude {}; or \
+             replicate it and {} without `where`, `to.columns`, `merge`, `on_delete`, `filter.skip`, an origin or a commit time, and \
+             without omitting or masking a column of a foreign key between them",
+            child.name, cascade.parent
         ),
     }
 }

@@ -25,7 +25,6 @@ use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
-use crate::mysql::source::chunks::chunk_reader::filter_sql;
 
 /// Maximum number of sessions that create tables at once. Most of the time of a CREATE TABLE is spent waiting for the disk.
 const CREATING_SESSIONS: usize = 4;
@@ -223,7 +222,9 @@ impl<'a> TableManager<'a> {
         };
         let existing = match self.tables.existing_table() {
             // The rows with the table's origin are the job's, and no others are.
-            _ if has_origin && is_copied && has_own_rows(&mut *owner.control().await?, source).await? => ExistingTable::Sync,
+            _ if has_origin && is_copied && shared::has_own_rows(&mut *owner.control().await?, source).await? => {
+                ExistingTable::Sync
+            }
             _ if has_origin => ExistingTable::Empty,
             existing if content == Content::Empty => existing,
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
@@ -305,7 +306,7 @@ impl<'a> TableManager<'a> {
             return Err(shared::reset_refused(progress.table(id)?));
         }
         // Readers may be using a table whose copy has ended.
-        let keeps_rows = progress.table(id)?.keeps_deleted_rows() || progress.table(id)?.transforms().is_partial();
+        let keeps_rows = progress.table(id)?.keeps_deleted_rows() || progress.table(id)?.transforms().shares_table();
         if writers != OtherWriters::None || keeps_rows || progress.get().copy[at].is_done {
             row.old_rows = ExistingRowsAction::Compared;
         }
@@ -325,29 +326,6 @@ impl<'a> TableManager<'a> {
         self.committer.rollback().await?;
         outcome
     }
-}
-
-/// Whether the target table exists, and has rows with the origin of `source`.
-async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result<bool, Error> {
-    let part = source.owned_part(None);
-    let Some(found) = inspect::definition(session, &part.name).await? else {
-        return Ok(false);
-    };
-    // An unsuitable table is reported when it is checked.
-    if source
-        .transforms()
-        .added_columns()
-        .any(|(name, ..)| found.column(name).is_none())
-    {
-        return Ok(false);
-    }
-    session
-        .exists(format!(
-            "SELECT 1 FROM {} WHERE {} LIMIT 1",
-            quote::table(&part.name),
-            filter_sql(&part)?
-        ))
-        .await
 }
 
 /// Takes tables from `missing` by the shared index `next`, and returns the numbers of those that were created.

@@ -233,7 +233,7 @@ impl<'a> DdlResolver<'a> {
             with_map(table.clone(), &self.spec.scope().selector(), &[]),
         ) {
             (Some(before), _) => before.mask_fingerprint.clone(),
-            (None, Ok(new)) => credentials::mask_keys(&self.spec.source.endpoint, new.transforms().secrets())?.fingerprint(&new),
+            (None, Ok(new)) => credentials::mask_keys(&self.spec.source.endpoint, [&new])?.fingerprint(&new),
             (None, Err(_)) => None,
         };
         // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.

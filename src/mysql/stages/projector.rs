@@ -55,7 +55,7 @@ impl Projector {
     /// The key of a mask is missing, or a filter does not match its table because it was built for a different one.
     pub fn new(source: DatabaseSpec, tables: &[TableSchema]) -> Result<Self, Error> {
         let (mut mapped, mut computed) = (HashMap::new(), HashMap::new());
-        let keys = credentials::mask_keys(&source, tables.iter().flat_map(|table| table.transforms().secrets()))?;
+        let keys = credentials::mask_keys(&source, tables)?;
         for (at, table) in tables.iter().enumerate() {
             let is_wanted = |at: &usize| is_computable(table, *at) && !table.omitted_columns().contains(&table.columns[*at].name);
             let wanted: Vec<usize> = (0..table.columns.len()).filter(is_wanted).collect();

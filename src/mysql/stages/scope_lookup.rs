@@ -97,11 +97,12 @@ impl ScopeLookup {
     pub async fn required_position(&mut self) -> Result<Option<TransactionSet>, Error> {
         let scope = self.spec.scope();
         let [old, new] = [&self.before, &scope].map(JobScope::selector);
-        let transforms = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.rule?.transforms);
+        let has_masks = self.known.iter().any(|table| !table.transforms().mask.is_empty());
+        let mapping = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.mapping());
         let is_ahead = |name: &TableName| {
             self.before.effect(&scope, name) == Some(ScopeEffect::CopiedAgain)
-                // The stream must not reach the table under its old masks.
-                && transforms(&old, name) == transforms(&new, name)
+                // The stream must not reach the table under a rule that may have stopped it.
+                && (!has_masks || mapping(&old, name) == mapping(&new, name))
                 && self.known.iter().all(|table| table.name != *name)
         };
         let AffectedTables { copied, leaving } = &self.concerned;
@@ -125,6 +126,9 @@ impl ScopeLookup {
         let backlog = missing.transactions().unwrap_or(1);
         for name in self.concerned.copied.clone() {
             let present = read.tables.iter().find(|table| table.name == name);
+            if backlog > 0 && present.is_some_and(|present| self.follows_schema_change(present)) {
+                continue;
+            }
             let (table, since) = match (self.logged_definition(&name, present, position, backlog).await?, present) {
                 (Some(logged), _) => (logged, TransactionSet::default()),
                 (None, Some(present)) => (present.clone(), read.executed.clone()),
@@ -156,9 +160,27 @@ impl ScopeLookup {
         Ok(change)
     }
 
+    /// Whether the table is affected only by masks that follow a statement in the backlog.
+    fn follows_schema_change(&self, present: &TableSchema) -> bool {
+        let next = self.spec.scope();
+        let requested = JobScope::new(
+            self.before.tables().to_vec(),
+            self.before.selection().clone(),
+            next.resyncs().clone(),
+        );
+        let known = self.known.iter().find(|table| table.name == present.name);
+        self.before.effect(&requested, &present.name) == Some(ScopeEffect::Stays)
+            && present
+                .cascades
+                .iter()
+                .all(|cascade| !self.concerned.copied.contains(&cascade.parent))
+            && known
+                .is_some_and(|known| mask_guard::follows_schema_change(known, present, &self.before.selector(), &next.selector()))
+    }
+
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current
     /// definition must be used instead. That happens if the table is new to the job, if the new rules need columns that were
-    /// added later, or if the table was altered with binary logging off.
+    /// added later, if they would unmask the backlog, or if the table was altered with binary logging off.
     async fn logged_definition(
         &mut self,
         name: &TableName,
@@ -166,8 +188,11 @@ impl ScopeLookup {
         position: &BinlogPosition,
         backlog: u64,
     ) -> Result<Option<TableSchema>, Error> {
-        let known = self.known.iter().find(|table| table.name == *name).cloned();
-        let Some(Ok(mut known)) = known.map(|known| with_map(known, &self.spec.scope().selector(), &[])) else {
+        let remapped = |old: &TableSchema| {
+            let new = with_map(old.clone(), &self.spec.scope().selector(), &[]).ok()?;
+            mask_guard::check_remapped(old, &new).is_ok().then_some(new)
+        };
+        let Some(mut known) = self.known.iter().find(|table| table.name == *name).and_then(remapped) else {
             return Ok(None);
         };
         credentials::record_mask_keys(&self.spec.source.endpoint, slice::from_mut(&mut known))?;

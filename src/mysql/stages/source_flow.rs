@@ -361,8 +361,7 @@ impl SourceStages<'_> {
         let next = progress.next_scope.clone().unwrap_or_else(|| Box::new(self.spec.scope()));
         let permission = self.spec.scope().restart_permission(&next);
         let known: Vec<TableName> = progress.tables.iter().map(|table| table.name.clone()).collect();
-        let masked = progress.tables.iter().filter(|table| !table.transforms().mask.is_empty());
-        let masked: Vec<TableSchema> = masked.cloned().collect();
+        let known_tables = (permission != RestartPermission::Never).then(|| progress.tables.clone());
         let tables_read = &self.watches.tables_read;
         if permission != RestartPermission::Now {
             match source_start::prepare(session, &self.spec, progress, &self.history, tables_read).await {
@@ -376,7 +375,7 @@ impl SourceStages<'_> {
         credentials::permit(&spec, Task::Source)?;
         compile_patterns(&spec.selection).await?;
         let change = source_start::restart(session, &spec, &known, &self.history, tables_read).await?;
-        mask_guard::check_scope_change(&change, &masked, &self.spec.scope().selector())?;
+        mask_guard::check_scope_change(&change, &known_tables.unwrap_or_default(), &self.spec.scope().selector())?;
         tables_read.send_replace(None);
         self.watches.view.send_modify(|view| view.is_over = true);
         let outgoing = Outgoing::Item(Item::Scope(Box::new(change)));

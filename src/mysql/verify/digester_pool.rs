@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::core::ddl::mask_guard;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::outline::TableOutline;
@@ -63,11 +64,7 @@ impl PooledDigester {
         }
         Ok(Self {
             spec: spec.clone(),
-            digester: RowDigester::new(
-                reader,
-                table.clone(),
-                &credentials::mask_keys(spec, table.transforms().secrets())?,
-            )?,
+            digester: RowDigester::new(reader, table.clone(), &credentials::mask_keys(spec, [table])?)?,
         })
     }
 
@@ -95,6 +92,11 @@ impl DigesterPool {
         }
         let mut lent = self.acquire(spec, table).await?;
         let mut answer = lent.digester.answer(rows).await?;
+        let has_values = !matches!(rows, RowsRequest::Outline | RowsRequest::KeyOrder);
+        if has_values && !table.transforms().mask.is_empty() {
+            let live = inspect::definition(lent.digester.session(), &table.name).await?;
+            mask_guard::check_read(table, &live.unwrap_or_default()).map_err(Error::refused)?;
+        }
         answer.executed = positions::executed_in_every_form(lent.digester.session()).await?;
         self.release(lent);
         Ok(answer)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
 use crate::core::apply::group::GroupTable;
-use crate::core::apply::soft_delete::soften;
+use crate::core::apply::soft_delete::mark_deleted;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::core::verify::report::ColumnDifference;
@@ -39,7 +39,7 @@ impl RepairSql {
             (Some(before), None) => Change::Delete { table, before },
             (Some(before), Some(after)) => Change::Update { table, before, after },
         };
-        soften(&mut change, self.0.table(), unix_us()).map_err(|error| Error::bad_row(self.0.name(), error))?;
+        mark_deleted(&mut change, self.0.table(), unix_us()).map_err(|error| Error::bad_row(self.0.name(), error))?;
         let mut statements = Vec::new();
         self.0.in_order(&change, RowCheck::Image, &mut statements)?;
         // A row that is missing may be present but marked as deleted.

@@ -126,6 +126,17 @@ impl<'a> Scenario<'a> {
                 commands::resync(self, job, None)?;
                 self.drive_to_mark(job)
             }
+            // A job that has skipped a statement cannot tell where a new column's values come from. Changing the masks confirms them.
+            Err(Failure::DeadEnd(error)) if error.contains("PEER1126") && self.operator.has_resynced => {
+                self.operator.stops.push("an update of the masks".into());
+                self.db.topology.kept_chars = self.db.topology.kept_chars % 3 + 1;
+                for job in self.db.topology.jobs() {
+                    let file = self.job_file(job);
+                    self.operator.run(&["submit", &file, "--update"])?;
+                }
+                self.operator.run(&["restart", job.name])?;
+                self.drive_to_mark(job)
+            }
             outcome => outcome,
         }
     }

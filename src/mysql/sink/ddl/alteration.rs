@@ -39,6 +39,7 @@ use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::ddl_session::LOSSLESS_MODE;
+use crate::mysql::sink::tables::shared::{self, SharedTableWriter};
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
 /// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
@@ -113,8 +114,12 @@ pub(super) async fn plan(
     if at.mode == DdlMode::Returning || intent.removes_rows() && before.is_archive() {
         return Ok(unchanged(after));
     }
+    // Deleted rows may have the same value in a new key.
+    if before.transforms().deleted_at().is_some() && before.key_names() != after.key_names() && key_differs(before, &after) {
+        return Err(at.archive_risk_error(before, "the table's key changes"));
+    }
     let others = match before.map {
-        Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before).await?,
+        Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before, &after).await?,
         _ => Vec::new(),
     };
     let has_all_rows = at.outcome.is_complete(&before.name)
@@ -131,8 +136,8 @@ pub(super) async fn plan(
             Ok(unchanged(table))
         };
     }
-    // The target's partitions also hold rows that must stay, so a resynchronization finds the removed rows instead.
-    if intent.removes_rows() && before.transforms().is_partial() {
+    // Such a target table has no partitions, so a resynchronization finds the removed rows instead.
+    if intent.removes_rows() && before.transforms().shares_table() {
         return Ok(Alteration {
             copy: Some(ExistingRowsAction::Compared),
             ..unchanged(after)
@@ -333,6 +338,7 @@ async fn other_shards(
     session: &mut Session,
     at: &DdlContext,
     table: &TableSchema,
+    after: &TableSchema,
 ) -> Result<Vec<(String, TableDefinition)>, Error> {
     let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
     let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
@@ -350,10 +356,17 @@ async fn other_shards(
         });
     }
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
-    Ok(others
-        .into_iter()
-        .map(|other| (other.who, at.target_definition(&other.table)))
-        .collect())
+    let shard = |other: &SharedTableWriter| (other.who.clone(), at.target_definition(&other.table));
+    let mut shards: Vec<_> = others.iter().map(shard).collect();
+    // The rows of a shard that has left its job keep their columns.
+    if !at.ddl.intent.dropped_columns.is_empty() && shared::has_former_shards(session, table, &others).await? {
+        let mut former = at.target_definition(after);
+        let mut dropped = at.target_definition(table).columns;
+        dropped.retain(|column| former.column(&column.name).is_none());
+        former.columns.extend(dropped);
+        shards.push(("a shard that has left its job".into(), former));
+    }
+    Ok(shards)
 }
 
 /// Fails unless a table that keeps deleted rows can be resynchronized. The keys must still identify the same rows, and no

@@ -245,6 +245,17 @@ impl DdlContext {
         }
     }
 
+    /// Like `name_conflict`, for a target table that also has rows of other origins, or rows that are marked as deleted.
+    pub(super) fn rows_conflict(&self, table: &TableSchema) -> Error {
+        let rows = table.transforms().part_filter().unwrap_or_default();
+        Error::Unsuitable {
+            object: format!("table {} on the target", table.target_name()),
+            found: redactable!("existing rows with {rows} when the source ran `{}`", self.ddl.excerpt()),
+            expected: format!("no rows that count as rows of the new table {}", table.name),
+            fix: format!("delete the rows with {rows}, or change them to keep them; then run `peer restart`"),
+        }
+    }
+
     /// Returns the error for a step on an unknown table. That is a bug, because steps are planned only for known tables.
     fn unknown(&self, table: &TableName) -> Error {
         Error::Unsuitable {

@@ -172,7 +172,11 @@ impl Steps<'_> {
     async fn create_target(&mut self, table: &TableSchema) -> Result<bool, Error> {
         let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
         shared::check(table, &others)?;
-        if others.is_empty() && !table.is_merged() && !table.transforms().has_origin() {
+        if table.transforms().shares_table() {
+            if shared::has_own_rows(self.session, table).await? {
+                return Err(self.at.rows_conflict(table));
+            }
+        } else if others.is_empty() && !table.is_merged() {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
@@ -370,7 +374,7 @@ impl Steps<'_> {
             }
             let target = table.target_name().clone();
             self.at.protected.check_writable(&target).map_err(Error::unsuitable)?;
-            if table.transforms().is_partial() {
+            if table.transforms().shares_table() {
                 self.delete_own_rows(&table.clone()).await?;
             } else {
                 self.abandon_staging(name).await?;
@@ -396,7 +400,7 @@ impl Steps<'_> {
         if !self.applies() {
             return Ok(());
         }
-        if table.transforms().is_partial() {
+        if table.transforms().shares_table() {
             return self.delete_own_rows(&table).await;
         }
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));

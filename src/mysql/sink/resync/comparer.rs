@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
-use crate::core::apply::soft_delete::soften;
+use crate::core::apply::soft_delete::mark_deleted;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows};
 use crate::core::resync::row_hasher::RowHasher;
@@ -211,7 +211,7 @@ impl Comparer {
             let mut deletes: Vec<Change> = found.rows.drain(..).map(|before| Change::Delete { table, before }).collect();
             let written = target.tables().get(table)?.sql.table();
             for delete in &mut deletes {
-                soften(delete, written, unix_us()).map_err(|error| Error::bad_row(&stale.table.name, error))?;
+                mark_deleted(delete, written, unix_us()).map_err(|error| Error::bad_row(&stale.table.name, error))?;
             }
             found.bytes = 0;
             if unread.is_some() {

@@ -7,8 +7,10 @@ use mysql_async::prelude::Queryable;
 use tracing::info;
 
 use crate::core::disposition::Disposition;
+use crate::core::filter::row_filter::RowFilter;
 use crate::core::resync::definition::{alignment, defer_unique_keys, has_same_order};
 use crate::core::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
+use crate::core::schema::TableDefinition;
 use crate::core::schema::change::{ChangeIntent, TableChange};
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
 use crate::core::schema::session::DdlSession;
@@ -19,7 +21,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::sink::tables::shared::SharedTableWriter;
+use crate::mysql::sink::tables::shared::{SharedTableWriter, has_rows_where};
 use crate::mysql::sink::tables::{counters, create, ddl_session};
 use crate::mysql::source::chunks::chunk_reader::filter_sql;
 
@@ -48,6 +50,9 @@ pub(crate) async fn prepare(
     let name = table.target_name().clone();
     inspect::show_hidden_keys(session).await?;
     let current = inspect::definition(session, &name).await?.unwrap_or_default();
+    if let Some(known) = known {
+        require_no_marked_rows(session, known, table, &current).await?;
+    }
     let was_staged = known.is_some_and(|known| known.state.is_staged);
     table.state.is_staged = false;
     table.state.is_resync_requested = false;
@@ -131,6 +136,35 @@ pub(crate) async fn prepare(
     Ok(PreparedTable {
         old_rows: ExistingRowsAction::Dropped,
         ..PreparedTable::default()
+    })
+}
+
+/// Fails if the table has rows that are marked as deleted in a column that its new rule does not use. They would count as surplus.
+async fn require_no_marked_rows(
+    session: &mut Session,
+    known: &TableSchema,
+    table: &TableSchema,
+    current: &TableDefinition,
+) -> Result<(), Error> {
+    let old = known.transforms().deleted_at().filter(|old| current.column(old).is_some());
+    let Some(old) = old.filter(|old| table.transforms().deleted_at() != Some(old)) else {
+        return Ok(());
+    };
+    let marked = format!("{} IS NOT NULL", quote::identifier(old));
+    let origin = known.transforms().origin_filter();
+    let origin = origin.and_then(|filter| RowFilter::new(&filter, &known.on_target()).ok());
+    let own = origin.map_or_else(|| "TRUE".to_owned(), |filter| filter.sql());
+    if !has_rows_where(session, table.target_name(), &format!("{marked} AND {own}")).await? {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: format!("table {} on the target", table.target_name()),
+        found: format!("rows that are marked as deleted in `{old}`, which the job's `on_delete` no longer uses").into(),
+        expected: "no rows that a resynchronization would remove from the archive".into(),
+        fix: format!(
+            "restore `on_delete` with `peer submit --update`, or rename the column on the target to match it, or save and delete the \
+             rows with {marked}; then run `peer restart`"
+        ),
     })
 }
 

@@ -8,7 +8,9 @@
 use std::collections::HashSet;
 
 use itertools::Itertools;
+use mysql_async::prelude::Queryable;
 
+use crate::core::filter::row_filter::RowFilter;
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::remedy::Remedy;
 use crate::core::redactable::redactable;
@@ -24,6 +26,8 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::shared_store;
+use crate::mysql::sink::tables::ddl_session::STATEMENT_TIMEOUT;
+use crate::mysql::source::chunks::chunk_reader::filter_sql;
 
 /// Another source table that is replicated into the same target table.
 #[derive(Debug)]
@@ -158,6 +162,43 @@ pub(crate) async fn writers_of<'a>(
         writers.retain(is_same);
     }
     Ok(writers)
+}
+
+/// Whether the target table exists, and has rows of `TableSchema::owned_part`.
+pub(crate) async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result<bool, Error> {
+    let part = source.owned_part(None);
+    let found = inspect::definition(session, &part.name).await?.unwrap_or_default();
+    // An unsuitable table is reported when it is checked.
+    if source
+        .transforms()
+        .added_columns()
+        .any(|(name, ..)| found.column(name).is_none())
+    {
+        return Ok(false);
+    }
+    has_rows_where(session, &part.name, &filter_sql(&part)?).await
+}
+
+/// Whether the target table of `table` has rows with an origin that neither it nor one of `others` has.
+pub(crate) async fn has_former_shards(
+    session: &mut Session,
+    table: &TableSchema,
+    others: &[SharedTableWriter],
+) -> Result<bool, Error> {
+    let target = table.on_target();
+    let shards = others.iter().map(|other| &other.table).chain([table]);
+    let origins = shards.filter_map(|shard| RowFilter::new(&shard.transforms().origin_filter()?, &target).ok());
+    let current = origins.map(|filter| format!("({})", filter.sql())).join(" OR ");
+    Ok(!current.is_empty() && has_rows_where(session, &target.name, &format!("NOT ({current})")).await?)
+}
+
+/// Searches a table, which may take long.
+pub(crate) async fn has_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
+    let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table));
+    let searching = session.with_timeout(STATEMENT_TIMEOUT, "a search for rows", async |conn| {
+        conn.query_first::<u8, _>(sql).await
+    });
+    Ok(searching.await?.is_some())
 }
 
 /// Records for all jobs involved that `table` now shares its target table with `others`.
