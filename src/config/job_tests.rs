@@ -492,6 +492,42 @@ fn certificate_pin_requires_tls_and_accepts_openssl_format() {
 }
 
 #[test]
+fn transforms_round_trip_through_the_spec_and_the_printed_file() {
+    let rule = r#"
+add = { shard = { from = "schema", origin = true }, "a b" = { value = -3 }, at = { from = "commit-time" } }
+mask = { a = "null", b = { value = "x" }, c = { keep_last = 4 }, d = { hash = { secret = "pii" } } }
+on_delete = { set = "deleted_at" }
+"#;
+    let spec = parse_job(&format!("{SMALL}{rule}").replace("\"s3cret\"", "{ secret = \"dst\" }")).expect("is valid");
+    let transforms = &spec.selection.rules[0].transforms;
+    assert_eq!((transforms.add.len(), transforms.mask.len()), (3, 4));
+    assert_eq!(
+        serde_json::from_value::<JobSpec>(serde_json::json!(spec)).expect("decodes"),
+        spec
+    );
+    assert_eq!(parse_job(&JobFile::new(&spec).render().0).expect("is valid"), spec);
+}
+
+#[test]
+fn invalid_transforms_are_refused_without_showing_a_key() {
+    for (rule, found) in [
+        (
+            "add = { a = { from = \"commit-time\", origin = true } }",
+            "the commit time as an origin",
+        ),
+        ("add = { a = { from = \"schema\", value = 1 } }", "2 of these keys"),
+        ("add = { a = { value = \"eu \" } }", "not ending in a space"),
+        ("mask = { a = \"hash\" }", "`keep_last` or `hash`"),
+        ("mask = { a = { keep_last = 0 } }", "from 1 to 255"),
+        ("mask = { a = { hash = \"the-key\" } }", "names no secret"),
+        ("on_delete = \"soft\"", "names the column to set"),
+    ] {
+        let refusal = parse_job(&format!("{SMALL}{rule}")).expect_err(rule).to_string();
+        assert!(refusal.contains(found) && !refusal.contains("the-key"), "{refusal}");
+    }
+}
+
+#[test]
 fn printed_job_file_round_trips() {
     let mysql = r#"
 name = "Orders"

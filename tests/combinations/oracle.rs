@@ -143,11 +143,7 @@ impl Comparison<'_> {
         let select = format!("SELECT {} FROM {}", columns.join(", "), self.table.name());
         let masks_note = self.topology.masks_note(self.table);
         let masked = if masks_note {
-            let kept = self.topology.kept_chars;
-            select.replace(
-                "note",
-                &format!("CONCAT(REPEAT('*', CHAR_LENGTH(note) - {kept}), RIGHT(note, {kept}))"),
-            )
+            select.replace("note", "CONCAT(REPEAT('*', CHAR_LENGTH(note) - 2), RIGHT(note, 2))")
         } else {
             select.clone()
         };

@@ -1,5 +1,6 @@
 //! The jobs and tables of a seed.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::combinations::site::{Site, Sites};
@@ -92,8 +93,8 @@ pub struct Topology {
     schema: String,
     /// The number of updates of the jobs so far. It changes the row filter and the size of the chunks.
     pub revision: u64,
-    /// The number of characters that the mask keeps. An operator changes it to confirm a definition that a job has looked up.
-    pub kept_chars: u64,
+    /// The columns that an operator lists for a while, to confirm that they may be sent.
+    pub listed_columns: BTreeMap<Table, Vec<String>>,
 }
 
 impl Topology {
@@ -106,7 +107,7 @@ impl Topology {
             is_transformed: seed / 7 % 2 == 1 && !matches!(kind, Kind::Pair | Kind::Chain),
             schema: format!("seed{seed}"),
             revision: 0,
-            kept_chars: 2,
+            listed_columns: BTreeMap::new(),
         }
     }
 
@@ -171,7 +172,7 @@ impl Topology {
         self.kind == Kind::Shards && self.is_transformed
     }
 
-    /// Whether `note` keeps only its last `kept_chars` characters.
+    /// Whether `note` keeps only its last two characters.
     pub fn masks_note(&self, table: Table) -> bool {
         self.is_transformed && self.columns(table).is_none()
     }
@@ -189,9 +190,8 @@ impl Topology {
     /// Returns the lines of a table's rule that transform it, apart from the origin.
     fn transforms(&self, table: Table) -> String {
         let has_time = self.is_transformed && table == Table::Names && matches!(self.kind, Kind::Plain | Kind::Filtered);
-        let mask = format!("mask = {{ note = {{ keep_last = {} }} }}\n", self.kept_chars);
         let lines = [
-            (self.masks_note(table), mask.as_str()),
+            (self.masks_note(table), "mask = { note = { keep_last = 2 } }\n"),
             (self.marks_deletes(table), "on_delete = { set = \"deleted_at\" }\n"),
             (has_time, "add = { changed_at = { from = \"commit-time\" } }\n"),
         ];
@@ -252,6 +252,8 @@ impl Topology {
                 writeln!(text, "where = \"v % {modulus} <> 0\"").unwrap();
             }
             if let Some(columns) = self.columns(*table) {
+                writeln!(text, "columns = {columns:?}").unwrap();
+            } else if let Some(columns) = self.listed_columns.get(table) {
                 writeln!(text, "columns = {columns:?}").unwrap();
             }
         }

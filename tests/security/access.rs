@@ -308,6 +308,8 @@ fn operator_cannot_write_to_rows_that_no_job_owns() {
 
     assert_refused(&job("plain", "forged", to_payroll), &[], "existing rows");
     assert_refused(&job("merged", "forged", &merged), &[], "PEER2211");
+    let shard = format!("{to_payroll}\nadd = {{ site = {{ value = 1, origin = true }} }}");
+    assert_refused(&job("shard", "forged", &shard), &[], "PEER2211");
     assert_refused(&job("later", "/later_.*/", &merged), &[], "PEER2211");
     assert_refused(&job("owned", "forged", &merged), &["--update"], "PEER2211");
     assert_refused(&job("adopted", "forged", ""), &["--adopt"], "PEER2202");

@@ -402,3 +402,33 @@ fn copy_of_a_masked_table_and_a_hidden_mask_are_refused() {
     let refusal = cluster.refusal(&["submit", "--update", &cluster.file()]);
     assert!(refusal.contains("the first matching entry applies"), "{refusal}");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_p13_backlog_is_sent_with_the_old_masks_before_an_update_removes_them() {
+    let soft = "on_delete = { set = \"deleted_at\" }\n";
+    let unmasked = MASKED.replace("mask = { e = { keep_last = 1 } }\n", soft);
+    let mut cluster = paused_job("drained", soft);
+    cluster.on_source(&[
+        "DROP TABLE {}.t",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, n VARCHAR(20), e VARCHAR(20))",
+        &format!("INSERT INTO {{}}.t VALUES (3, 'n', '{MARKER}')"),
+        "ALTER TABLE {}.t ADD KEY (n)",
+        "ALTER TABLE {}.t DROP e",
+    ]);
+    update_rules(&mut cluster, &unmasked);
+    cluster.job_command("resume");
+    await_target(&cluster, "SELECT id, deleted_at IS NULL FROM {}.t", &["1 0", "2 0", "3 1"]);
+    assert_equal(&cluster);
+    assert!(!target_has_seen_marker(&cluster));
+
+    let mut cluster = paused_job("lifted", soft);
+    cluster.on_source(&["DELETE FROM {}.t", "INSERT INTO {}.t VALUES (3, 'n', 'clear')"]);
+    update_rules(&mut cluster, &unmasked);
+    cluster.job_command("resume");
+    await_target(
+        &cluster,
+        "SELECT id, e FROM {}.t",
+        &["1 *********7", "2 *********7", "3 clear"],
+    );
+}

@@ -123,23 +123,39 @@ fn shard_is_truncated_dropped_renamed_and_added_again_by_itself() {
     await_shards(&cluster, &[0, 1, 3, 5], "id, u, v");
     assert_equal(&cluster);
 
-    // Its rows also keep a column that all remaining shards drop.
+    // Its rows also keep their values when all remaining shards narrow or drop a column.
     update_rules(
         &mut cluster,
         &format!("{MERGED}{ORIGIN}[[exclude]]\nschema = \"{{}}\"\ntable = \"o_3\"\n"),
     );
     await_settled(&cluster);
+    cluster.on_target(&["UPDATE {}.o SET u = 1000 + id WHERE shard = 'o_3'"]);
     for shard in [0, 1, 5] {
+        cluster.on_source(&["SET sql_mode = ''", &format!("ALTER TABLE {{}}.o_{shard} MODIFY u TINYINT")]);
         cluster.on_source(&[
             &format!("ALTER TABLE {{}}.o_{shard} DROP v"),
             &format!("INSERT INTO {{}}.o_{shard} VALUES (9, 9)"),
         ]);
     }
-    assert_equal(&cluster);
-    assert_eq!(
-        target_rows(&cluster, "SELECT id, v FROM {}.o WHERE shard = 'o_3'"),
-        ["2 7", "3 7"]
-    );
+    await_settled(&cluster);
+    let kept = target_rows(&cluster, "SELECT u, v FROM {}.o WHERE shard = 'o_3'");
+    assert_eq!(kept, ["1002 7", "1003 7"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_resync_exchanges_unique_values_although_a_dropped_column_remains() {
+    let cluster = cluster_with("retired", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 2);
+    cluster.start_job();
+    cluster.on_source(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE {}.o_0 DROP v",
+        "UPDATE {}.o_0 SET u = u + 10",
+        "UPDATE {}.o_0 SET u = 13 - u",
+    ]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_shards(&cluster, &[0, 1], "id, u");
 }
 
 #[test]

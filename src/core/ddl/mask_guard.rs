@@ -28,7 +28,11 @@ pub(crate) fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelecto
         // The sink reports any other fault, because it may skip the statement.
         Some(Err(faults)) => match faults.into_iter().find(|fault| fault.code == ErrorCode::InvalidTransform) {
             Some(fault) => Err(Fault {
-                fix: fault.fix.map(|fix| format!("{fix}, then {APPLY_UPDATE}")),
+                fix: fault.fix.map(|fix| {
+                    format!(
+                        "{fix}, then {APPLY_UPDATE}. If the entry already fits the source's current table, run `peer resync JOB`"
+                    )
+                }),
                 ..fault
             }),
             None => Ok(None),
@@ -91,6 +95,22 @@ pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], b
         }
     }
     Ok(())
+}
+
+/// Whether new rules leave a masked column of these tables without its mask, and mask none of their clear columns.
+pub(crate) fn only_removes_masks(tables: &[TableSchema], wanted: &TableSelector) -> bool {
+    let mut changes = Vec::new();
+    for table in tables {
+        let Some(rule) = wanted.choice(&table.name).and_then(|chosen| chosen.rule) else {
+            continue;
+        };
+        for column in table.columns.iter().filter(|column| table.is_replicated(&column.name)) {
+            let was_masked = table.transforms().mask_of(&column.name).is_some();
+            let is_masked = rule.transforms.mask_of(&column.name).is_some();
+            changes.extend((was_masked != is_masked).then_some(was_masked));
+        }
+    }
+    !changes.is_empty() && changes.into_iter().all(|is_removed| is_removed)
 }
 
 /// Whether an update only adapts a table's masks to columns that the source has renamed or dropped. The table then keeps its mapping

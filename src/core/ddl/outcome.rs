@@ -205,6 +205,7 @@ impl DdlOutcome {
             state: TableState {
                 plain_columns: by.table.state.plain_columns.clone(),
                 foreign_indexes: by.table.state.foreign_indexes.clone(),
+                retired_columns: by.table.state.retired_columns.clone(),
                 ..state.clone().unwrap_or_default()
             },
             ..by.table.clone()

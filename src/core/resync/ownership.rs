@@ -4,6 +4,7 @@
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::schema::TableDefinition;
 use crate::core::scope::fan_in::RowSubset;
+use crate::core::sql::name::has_name;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableSchema;
 
@@ -77,7 +78,9 @@ impl TableOwnership {
     /// `table` is the source table with its mapping, and `current` is the target table's real definition. `given` holds the
     /// definitions that the job has given the target table, or is about to give it.
     pub(crate) fn new(table: &TableSchema, writers: OtherWriters, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
+        // A shard needs none of its values in a column that it has dropped.
         let columns = current.columns.iter().map(|column| &column.name);
+        let columns = columns.filter(|name| !has_name(&table.state.retired_columns, name));
         let indexes = current.indexes.iter().map(|index| &index.name);
         Self {
             rows: OwnedRows::new(table, writers),

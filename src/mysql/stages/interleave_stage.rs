@@ -13,6 +13,7 @@ use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::watch;
 
 use crate::core::copy::table_copy::CopyTable;
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::job::status::{PreparedWait, SourcePhase};
 use crate::core::resync::held_chunks::{HeldChunks, ResyncAction};
@@ -106,6 +107,7 @@ pub async fn run(args: InterleaveArgs) -> Result<Infallible, FlowError> {
         awaits_lookup: false,
         found: None,
         was_postponed: false,
+        masked_backlog: None,
         reported_wait: None,
         gap: GapDetector::default(),
         is_idle: None,
@@ -130,6 +132,8 @@ struct InterleaveStage {
     found: Option<ScopeLookup>,
     /// Whether the change of scope has already been postponed once to let the stream catch up.
     was_postponed: bool,
+    /// The transactions that are sent with the old masks, before a change of scope that removes some.
+    masked_backlog: Option<TransactionSet>,
     /// The prepared transactions as last reported to the sink.
     reported_wait: Option<PreparedWait>,
     gap: GapDetector,
@@ -154,6 +158,18 @@ impl InterleaveStage {
                         && !self.holds_stream()
                         && let Some(mut event) = self.pending.pop_front()
                     {
+                        if self.masked_backlog.is_some() && Box::pin(self.violates_old_masks(&event)).await {
+                            // The update may be the answer to this statement, so it must come first.
+                            self.pending.push_front(event);
+                            if let Some(beginning) = self.args.interleaver.take_beginning() {
+                                self.pending.push_front(beginning);
+                            }
+                            self.masked_backlog = None;
+                            self.awaits_lookup = true;
+                            self.end_with_scope(&mut items).await?;
+                            self.emit(&mut items).await?;
+                            break;
+                        }
                         self.inspect(&mut event).await?;
                         self.args.interleaver.push(event, &mut items).await?;
                         if let Some(part) = self.args.interleaver.take_looped_back() {
@@ -186,7 +202,10 @@ impl InterleaveStage {
                 Ok(()) = answers.changed(), if !self.is_over && self.args.interleaver.is_at_boundary() => {
                     self.take_answers(&mut items).await?;
                 }
-                Ok(()) = self.args.next_scope.changed(), if !self.is_over => self.follow_scope(false),
+                Ok(()) = self.args.next_scope.changed(), if !self.is_over => {
+                    self.was_postponed &= self.masked_backlog.take().is_none();
+                    self.follow_scope(false);
+                }
                 found = await_lookup(&mut self.lookup), if !self.is_over => {
                     self.found = Some(found?);
                     self.end_with_scope(&mut items).await?;
@@ -248,21 +267,26 @@ impl InterleaveStage {
         let Some(Item::Ddl(ddl)) = items.last_mut() else {
             return Ok(());
         };
-        let InterleaveArgs {
-            spec,
-            tables,
-            source_uuid,
-            ..
-        } = &self.args;
-        let resolver = DdlResolver {
-            spec,
-            tables,
-            catalog: &self.args.catalog,
-            source_uuid,
-        };
-        Box::pin(resolver.resolve(ddl)).await?;
+        Box::pin(self.resolver().resolve(ddl)).await?;
         self.end();
         Ok(())
+    }
+
+    fn resolver(&self) -> DdlResolver<'_> {
+        DdlResolver {
+            spec: &self.args.spec,
+            tables: &self.args.tables,
+            catalog: &self.args.catalog,
+            source_uuid: &self.args.source_uuid,
+        }
+    }
+
+    /// Whether the event is a schema change that the stream's masks do not allow. Any other error recurs when the event is merged.
+    async fn violates_old_masks(&mut self, event: &ReaderEvent) -> bool {
+        let ReaderEvent::Ddl(ddl) = event else { return false };
+        let resolver = self.resolver();
+        let resolved = resolver.resolve(&mut ddl.clone()).await;
+        resolved.is_err_and(|error| matches!(error.code(), ErrorCode::InvalidTransform | ErrorCode::MaskAtRisk))
     }
 
     /// Starts a scope lookup if the job's table selection has changed. A new stream waits for the lookup first, because the old
@@ -309,6 +333,17 @@ impl InterleaveStage {
             return Ok(());
         }
         if !self.was_postponed
+            && let Some(backlog) = found.masked_backlog().await?
+        {
+            self.was_postponed = true;
+            self.masked_backlog = Some(backlog);
+            self.follow_scope(false);
+            return Ok(());
+        }
+        if self.masked_backlog.is_some() {
+            found.allow_unmasking();
+        }
+        if !self.was_postponed
             && let Some(ahead) = found.required_position().await?
         {
             self.was_postponed = true;
@@ -325,9 +360,11 @@ impl InterleaveStage {
     }
 
     fn may_change_scope(&self) -> bool {
+        let processed = self.args.interleaver.processed().gtids();
         self.args.interleaver.is_at_boundary()
             && !self.holds_stream()
-            && self.args.unfinished.is_subset_of(self.args.interleaver.processed().gtids())
+            && self.args.unfinished.is_subset_of(processed)
+            && self.masked_backlog.iter().all(|backlog| backlog.is_subset_of(processed))
     }
 
     fn end(&mut self) {

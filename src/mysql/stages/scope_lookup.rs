@@ -50,6 +50,8 @@ pub struct ScopeLookup {
     /// The tables of the job as the target has them.
     known: Vec<TableSchema>,
     concerned: AffectedTables,
+    /// Whether the stream has passed everything that the source wrote before the update.
+    may_unmask: bool,
     made_at: Instant,
 }
 
@@ -78,6 +80,7 @@ impl ScopeLookup {
             spec: spec.with_scope(&next),
             known,
             concerned: AffectedTables::default(),
+            may_unmask: false,
             made_at: Instant::now(),
         };
         lookup.find_tables().await?;
@@ -110,6 +113,24 @@ impl ScopeLookup {
             return Ok(None);
         }
         Ok(Some(positions::executed(&mut self.session, self.form).await?))
+    }
+
+    /// Returns the transactions that must still be sent with the old masks; `None` unless the change only removes or renames masks.
+    /// A resynchronization does not wait for them, so that it always ends a stop.
+    pub async fn masked_backlog(&mut self) -> Result<Option<TransactionSet>, Error> {
+        let next = self.spec.scope();
+        let is_postponed = self.concerned.leaving.is_empty()
+            && self.before.resyncs() == next.resyncs()
+            && mask_guard::only_removes_masks(&self.known, &next.selector());
+        if !is_postponed {
+            return Ok(None);
+        }
+        Ok(Some(positions::executed(&mut self.session, self.form).await?))
+    }
+
+    /// Records that the stream has sent the `masked_backlog`.
+    pub fn allow_unmasking(&mut self) {
+        self.may_unmask = true;
     }
 
     /// Returns the scope change as of `processed`. Nothing may be merged meanwhile, or a statement that alters one of the tables
@@ -190,7 +211,7 @@ impl ScopeLookup {
     ) -> Result<Option<TableSchema>, Error> {
         let remapped = |old: &TableSchema| {
             let new = with_map(old.clone(), &self.spec.scope().selector(), &[]).ok()?;
-            mask_guard::check_remapped(old, &new).is_ok().then_some(new)
+            (self.may_unmask || mask_guard::check_remapped(old, &new).is_ok()).then_some(new)
         };
         let Some(mut known) = self.known.iter().find(|table| table.name == *name).and_then(remapped) else {
             return Ok(None);

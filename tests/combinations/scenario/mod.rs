@@ -126,15 +126,22 @@ impl<'a> Scenario<'a> {
                 commands::resync(self, job, None)?;
                 self.drive_to_mark(job)
             }
-            // A job that has skipped a statement cannot tell where a new column's values come from. Changing the masks confirms them.
+            // A job that has not seen a statement cannot tell where a new column's values come from, and asks for a list of columns.
             Err(Failure::DeadEnd(error)) if error.contains("PEER1126") && self.operator.has_resynced => {
-                self.operator.stops.push("an update of the masks".into());
-                self.db.topology.kept_chars = self.db.topology.kept_chars % 3 + 1;
-                for job in self.db.topology.jobs() {
-                    let file = self.job_file(job);
-                    self.operator.run(&["submit", &file, "--update"])?;
+                self.operator.stops.push("a list of columns".into());
+                for table in self.db.topology.tables() {
+                    let columns = self
+                        .db
+                        .session(job.source)
+                        .column(&format!("SHOW COLUMNS FROM {}", table.name()));
+                    self.db.topology.listed_columns.insert(*table, columns);
                 }
+                self.operator.run(&["submit", &self.job_file(job), "--update"])?;
                 self.operator.run(&["restart", job.name])?;
+                self.drive_to_mark(job)?;
+                self.db.topology.listed_columns.clear();
+                self.db.mark_gap();
+                self.operator.run(&["submit", &self.job_file(job), "--update"])?;
                 self.drive_to_mark(job)
             }
             outcome => outcome,

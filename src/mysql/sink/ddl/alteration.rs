@@ -28,7 +28,7 @@ use crate::core::stream::progress::CopyRow;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
 use crate::core::table::mapping::TableMap;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
@@ -358,12 +358,13 @@ async fn other_shards(
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
     let shard = |other: &SharedTableWriter| (other.who.clone(), at.target_definition(&other.table));
     let mut shards: Vec<_> = others.iter().map(shard).collect();
-    // The rows of a shard that has left its job keep their columns.
-    if !at.ddl.intent.dropped_columns.is_empty() && shared::has_former_shards(session, table, &others).await? {
+    // The rows of a shard that has left its job keep their columns and their values.
+    let is_kept = |old: &Column| after.columns.contains(old);
+    if !table.columns.iter().all(is_kept) && shared::has_former_shards(session, table, &others).await? {
         let mut former = at.target_definition(after);
-        let mut dropped = at.target_definition(table).columns;
-        dropped.retain(|column| former.column(&column.name).is_none());
-        former.columns.extend(dropped);
+        let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
+        former.columns.retain(|column| current.column(&column.name).is_none());
+        former.columns.extend(current.columns);
         shards.push(("a shard that has left its job".into(), former));
     }
     Ok(shards)
@@ -441,7 +442,9 @@ impl TargetChange {
     ) -> Result<Self, Error> {
         let name = before.target_name().clone();
         let source = &at.ddl.session;
-        let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server);
+        // The source's mode may truncate values, which must not happen to rows that only the target has.
+        let is_replayed =
+            matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && !before.transforms().shares_table();
         // A definition that an earlier version stored does not say which server it comes from.
         let mut old = before.clone();
         old.definition_mut().server = after.definition.server;

@@ -180,7 +180,16 @@ impl Steps<'_> {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
-        let is_created = create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await?;
+        let mut ensured = create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await;
+        if let Err(Error::Unsuitable { fix, .. }) = &mut ensured
+            && table.transforms().shares_table()
+        {
+            *fix =
+                "do not drop the target's table, which may hold rows that the source no longer has. Remove the differences with \
+                    ALTER TABLE on the target, then run `peer restart`"
+                    .into();
+        }
+        let is_created = ensured?;
         shared::record(self.session, &self.at.meta, &self.at.job, table, &others).await?;
         Ok(is_created)
     }

@@ -171,7 +171,7 @@ async fn data_loss_warning(
 }
 
 /// Adjusts a finding for a table that the job already writes to. Such a table may have a different definition, because it is
-/// recreated when its replicated columns change.
+/// adapted when its replicated columns change.
 fn for_existing_table(finding: Finding) -> Finding {
     if finding.severity < Severity::Fail {
         return finding;
@@ -179,9 +179,12 @@ fn for_existing_table(finding: Finding) -> Finding {
     Finding {
         severity: Severity::Warn,
         expected: format!(
-            "{}, unless this update changes which columns are replicated, in which case the table is recreated",
+            "{}, unless this update changes which columns are replicated, in which case the job adapts the table",
             finding.expected
         ),
+        fix: finding
+            .fix
+            .map(|fix| format!("nothing, if this update changes the table's columns or masks. Otherwise: {fix}")),
         ..finding
     }
 }

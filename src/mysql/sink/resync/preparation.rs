@@ -77,6 +77,14 @@ pub(crate) async fn prepare(
             require_no_values(session, &name, own_rows, column).await?;
         }
     }
+    if writers == OtherWriters::DisjointShards {
+        let dropped = given
+            .iter()
+            .flat_map(|given| &given.columns)
+            .map(|column| column.name.clone());
+        table.state.retired_columns.extend(dropped);
+        table.state.retired_columns.retain(|name| wanted.column(name).is_none());
+    }
     let may_replace = ownership.is_sole_writer() && ownership.has_all_columns();
 
     let shard = |other: &SharedTableWriter| create::translated(&other.table.live_target_definition(), server);
