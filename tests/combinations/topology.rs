@@ -104,7 +104,7 @@ impl Topology {
             kind,
             is_variant: random.below(2) == 0,
             is_renamed: random.below(3) == 0 && !matches!(kind, Kind::Pair | Kind::Chain),
-            is_transformed: seed / 7 % 2 == 1 && !matches!(kind, Kind::Pair | Kind::Chain),
+            is_transformed: seed.is_multiple_of(2) && !matches!(kind, Kind::Pair | Kind::Chain),
             schema: format!("seed{seed}"),
             revision: 0,
             listed_columns: BTreeMap::new(),
