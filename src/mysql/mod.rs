@@ -33,7 +33,7 @@ pub(crate) mod suggested_sql;
 mod tls;
 pub(crate) mod verify;
 
-/// Returns this machine's time in microseconds since the Unix epoch. It stands in for the commit time of a row that was read from a table.
+/// Returns this machine's time in microseconds since the Unix epoch. A row that is read from a table gets this as its commit time.
 pub(crate) fn unix_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| since.as_micros() as u64)
