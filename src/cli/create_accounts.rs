@@ -163,8 +163,8 @@ impl<'a> NewAccount<'a> {
         let exists = !hosts.is_empty();
         if exists && password.is_none() {
             let fix = format!(
-                "store the existing user's password with `peer secret set {secret} --for {} --use {}`, or name another `user` \
-                 in the job",
+                "name another `user` in the job, or the secret with which another job logs in as this user. If you know the \
+                 password, store it with `peer secret set {secret} --for {} --use {}`",
                 grants.address,
                 SecretUse::of(task)
             );

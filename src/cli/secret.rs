@@ -153,6 +153,9 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 .find(|secret| secret.name == *name)
                 .unwrap_or_default()
                 .policy;
+            if before.uses().contains(&SecretUse::Mask) {
+                require_same_key(&store, name, &password)?;
+            }
             let uses = if uses.is_empty() {
                 before.uses().iter().copied().collect::<Vec<_>>()
             } else {
@@ -228,6 +231,30 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             Ok(())
         }
     }
+}
+
+/// Refuses to overwrite the key of a hash, because nothing could restore it.
+fn require_same_key(store: &SecretStore, name: &str, new: &NewPassword) -> Result<(), CommandError> {
+    let endpoints = store.endpoints(name).unwrap_or_default();
+    let old = endpoints
+        .iter()
+        .find_map(|endpoint| store.password(name, endpoint, |_| None).ok());
+    let new = match new {
+        NewPassword::Text(text) => text.clone(),
+        NewPassword::File(path) => std::fs::read_to_string(path).unwrap_or_default(),
+    };
+    if old.is_some_and(|old| old.text == new.trim_end_matches(['\r', '\n'])) {
+        return Ok(());
+    }
+    Err(CommandError::local(
+        &format!("secret `{name}`"),
+        "another key, with which jobs may have hashed their rows",
+        "a new name, or the same key",
+        &format!(
+            "to change the key, move {} to a backup, repeat the command, and run `peer resync JOB`",
+            store.folder().join(format!("{name}.toml")).display()
+        ),
+    ))
 }
 
 /// `key` is the setting of a job file that refers to the secret.

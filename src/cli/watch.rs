@@ -14,7 +14,7 @@ use crate::cli::progress::ProgressDisplay;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::status::{Status, StatusView};
-use crate::commands::job::submit::SubmitView;
+use crate::commands::job::submit::{SubmitResult, SubmitView};
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
 use crate::core::error_code::ErrorCode;
@@ -160,6 +160,16 @@ fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
     match view.state {
         JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Stalled => Verdict::Pending,
         JobPhase::Streaming | JobPhase::Done => Verdict::Arrived,
+        // The job's error predates the submit, which may have removed its cause.
+        JobPhase::Failed if submitted.needs_restart && submitted.result == SubmitResult::Updated => {
+            Verdict::Stuck(Faults::from(Fault::new(
+                ErrorCode::JobNotStreaming,
+                format!("job `{}`", view.name),
+                format!("failed before version {} was submitted", submitted.version),
+                "streaming",
+                format!("run `peer restart {}`", view.name),
+            )))
+        }
         JobPhase::Paused | JobPhase::Stopped | JobPhase::Held | JobPhase::Failed => Verdict::Stuck(stall_faults(view)),
     }
 }
@@ -180,13 +190,7 @@ pub(super) fn stall_faults(view: &StatusView) -> Faults {
             code: error.code,
             object: what,
             found: redactable!("{state}: {}", error.text),
-            expected: match view.state {
-                JobPhase::Failed => format!(
-                    "streaming; a failed job is retried only by `peer restart {}`, even after an update",
-                    view.name
-                ),
-                _ => "streaming".to_owned(),
-            },
+            expected: "streaming".to_owned(),
             fix: error.fix.clone(),
         });
     }
@@ -212,7 +216,6 @@ fn success_message(view: &StatusView) -> String {
 mod tests {
     use super::*;
     use crate::commands::inspect::headline::tests::error;
-    use crate::commands::job::submit::SubmitResult;
     use crate::core::health::summary::Desired;
 
     fn submitted() -> SubmitView {
@@ -224,6 +227,7 @@ mod tests {
             seen_by: 1,
             peers: 1,
             adopted_epoch: None,
+            needs_restart: false,
             reverse: None,
             warnings: Vec::new(),
         }

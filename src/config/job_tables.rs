@@ -71,6 +71,7 @@ pub(crate) fn table_selection(
         rules: Vec::new(),
         excludes: excludes(&exclude_blocks, faults),
         skip,
+        former: Vec::new(),
     };
     match rules.iter().map(plain).collect::<Option<Vec<_>>>() {
         Some(tables) => (tables, selection),

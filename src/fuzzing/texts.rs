@@ -76,6 +76,7 @@ pub(super) fn definition(data: &[u8]) {
                 target,
                 is_by_tool: data.len().is_multiple_of(2),
                 has_all_rows: true,
+                may_keep_wider_columns: false,
                 plain_columns: &unportable_columns(&after, target),
                 omitted_columns: &[],
             };

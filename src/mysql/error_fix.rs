@@ -36,7 +36,7 @@ impl Error {
         match self {
             Self::BinlogPurged { .. } | Self::Server { code: 1236, .. } => Some(Remedy::Resync),
             Self::Server {
-                code: 1146,
+                code: 1054 | 1146,
                 table: Some(table),
                 ..
             } => Some(resync(table)),
@@ -148,8 +148,8 @@ impl Error {
                     .into()
             }
             Self::ShardsDisagree { .. } => {
-                "on the target, change the column to a type that can store the values of both shards, and correct the existing \
-                 rows from the altered shard. Then run `peer resume`, which leaves the column unchanged"
+                "on the target, change the column to a type that can store the values of both shards. Then run `peer resume`, \
+                 which leaves the column unchanged and resynchronizes the altered shard"
                     .into()
             }
             Self::NotSkippable { .. } => {
@@ -285,7 +285,7 @@ pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>)
             "if {table} was renamed or has a current backup, restore it on the target, including its rows. Otherwise every job that \
              writes to it must resynchronize it"
         ),
-        1054 => format!("restore column `{named}` of {table} on the target"),
+        1054 => format!("if someone has renamed column `{named}` of {table} on the target, rename it back"),
         1048 | 1364 => format!("make column `{named}` of {table} nullable on the target, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("change column `{named}` of {table} on the target to the same type as on the source"),
         _ if NOT_COMPUTABLE.contains(&code) => match server_message::column(message) {

@@ -157,7 +157,7 @@ fn adding_the_parent_repairs_a_job_that_failed_on_a_new_cascade() {
         "INSERT INTO {}.c VALUES (1, 'x', 1), (2, 'x', 2), (3, 'x', 3)",
         "DELETE FROM {}.p WHERE id = 1",
     ]);
-    cluster.await_failure("PEER1315");
+    cluster.await_failure("PEER1362");
     cluster.cli(&["submit", "--update", &cluster.file()]);
     cluster.job_command("restart");
     cluster.await_state("streaming");

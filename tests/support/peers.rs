@@ -239,6 +239,11 @@ impl TestPeer {
 
     /// Runs `peer secret set` on this peer's machine.
     pub fn set_secret(&self, name: &str, server: Server, uses: &str, value: &str) {
+        self.try_set_secret(name, server, uses, value).unwrap();
+    }
+
+    /// The error is the command's standard error.
+    pub fn try_set_secret(&self, name: &str, server: Server, uses: &str, value: &str) -> Result<(), String> {
         let file = guard::folder().join(format!("{name}.secret"));
         fs::write(&file, value).expect("the file can be written");
         let endpoint = format!("127.0.0.1:{}", server.port);
@@ -246,7 +251,8 @@ impl TestPeer {
         command.args(["secret", "set", name, "--for", &endpoint, "--use", uses, "--data-dir"]);
         let input = fs::File::open(file).expect("it was just written");
         let output = command.arg(self.data_dir()).stdin(input).output().expect("peer runs");
-        assert!(output.status.success(), "{output:?}");
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then_some(()).ok_or(error)
     }
 
     pub fn run_file(&self) -> PathBuf {

@@ -20,7 +20,13 @@ const MARKER: &str = "Q7MARKERQ7";
 const CONTROL: &str = "Q7CONTROLQ7";
 
 fn hash(key: &str, value: &str) -> String {
-    HEXLOWER.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), value.as_bytes()).as_ref())
+    HEXLOWER.encode(
+        hmac::sign(
+            &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
+            value.to_lowercase().as_bytes(),
+        )
+        .as_ref(),
+    )
 }
 
 fn set_key(cluster: &TestCluster, peer: &str, key: &str, uses: &str) {
@@ -215,6 +221,18 @@ fn changed_column_and_changed_key_are_hashed_again() {
     assert_eq!(verify(&cluster, &[]).0, ["bag  extra"]);
 
     let other = KEY.to_uppercase();
+    let refusal = cluster
+        .peers
+        .any()
+        .try_set_secret("pii", cluster.source, "mask", &other)
+        .unwrap_err();
+    fs::remove_file(
+        refusal
+            .split_whitespace()
+            .find(|word| word.ends_with("pii.toml"))
+            .expect(&refusal),
+    )
+    .unwrap();
     set_key(&cluster, "one", &other, "mask");
     cluster.job_command("restart");
     cluster.await_state("streaming");
@@ -379,7 +397,9 @@ fn p1_archive_keeps_its_rows_and_values_when_a_masked_column_is_renamed() {
     ]);
     cluster.job_command("resume");
     cluster.await_failure("PEER1125");
-    update_rules(&mut cluster, &MASKED.replace("mask = { e", &format!("{soft}mask = {{ mail")));
+    cluster.job.extra = cluster.expand(&MASKED.replace("mask = { e", &format!("{soft}mask = {{ mail")));
+    let refusal = cluster.refusal(&["submit", "--update", "--wait", &cluster.file()]);
+    assert!(refusal.contains("failed before version 2"), "{refusal}");
     cluster.job_command("restart");
     let archive = "SELECT id, mail, deleted_at IS NULL FROM {}.t";
     await_target(&cluster, archive, &["1 *********7 0", "2 *********7 1", "3 **c 0"]);
@@ -431,4 +451,171 @@ fn p1_p13_backlog_is_sent_with_the_old_masks_before_an_update_removes_them() {
         "SELECT id, e FROM {}.t",
         &["1 *********7", "2 *********7", "3 clear"],
     );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn hashes_join_as_the_collation_does() {
+    let rule = "[[tables]]\nschema = \"{}\"\nmask = { e = { hash = { secret = \"pii\" } } }\n";
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(9) COLLATE utf8mb4_general_ci)",
+        "INSERT INTO {}.t VALUES (1, 'Al@x'), (2, 'al@X'), (3, 'bo@x')",
+    ];
+    let cluster = cluster_with("fold", &setup, rule);
+    set_key(&cluster, "one", KEY, "mask");
+    cluster.start_job();
+    let join = "SELECT a.id, b.id FROM {}.t a JOIN {}.t b USING (e)";
+    await_same(&cluster, join, join);
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY e VARCHAR(9) COLLATE utf8mb4_bin"]);
+    await_same(&cluster, join, join);
+    assert_equal(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_p13_former_masks_apply_to_the_whole_backlog_whatever_else_an_update_changes() {
+    let rule = |table: &str, rest: &str| {
+        format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\non_delete = {{ set = \"deleted_at\" }}\n{rest}\n")
+    };
+    let create =
+        |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, n VARCHAR(20), e VARCHAR(20), f VARCHAR(20))");
+    let insert = |table: &str| format!("INSERT INTO {{}}.{table} VALUES (1, 'n', '{MARKER}', 'f')");
+    let masked = "mask = { e = { keep_last = 1 } }";
+    let mut cluster = cluster_with("former", &[], "");
+    let tables = ["dropped", "again", "lifted", "weaker", "prepared", "leaves"];
+    for table in tables {
+        cluster.on_source(&[&create(table)]);
+    }
+    cluster.job.extra = cluster.expand(&tables.map(|table| rule(table, masked)).concat());
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[
+        "ALTER TABLE {}.dropped DROP e",
+        "DROP TABLE {}.again",
+        &create("again"),
+        &insert("again"),
+        "ALTER TABLE {}.again DROP e",
+        &insert("lifted"),
+        "DELETE FROM {}.lifted",
+        &insert("weaker"),
+        "DELETE FROM {}.weaker",
+    ]);
+    cluster.on_source(&["XA START '{}'", &insert("prepared"), "XA END '{}'", "XA PREPARE '{}'"]);
+    let rules = [
+        rule("dropped", ""),
+        rule("again", ""),
+        rule("lifted", "mask = { f = \"null\" }"),
+        rule("weaker", "mask = { e = { keep_last = 9 } }"),
+        rule("prepared", ""),
+    ];
+    update_rules(&mut cluster, &rules.concat());
+    cluster.job_command("resume");
+    await_target(
+        &cluster,
+        "SELECT id, e, f, deleted_at IS NULL FROM {}.lifted",
+        &["1 *********7 NULL 0"],
+    );
+    await_target(
+        &cluster,
+        "SELECT id, e, deleted_at IS NULL FROM {}.weaker",
+        &["1 *********7 0"],
+    );
+    cluster.on_source(&["INSERT INTO {}.lifted VALUES (2, 'n', 'clear', 'f')"]);
+    await_target(&cluster, "SELECT e FROM {}.lifted WHERE id = 2", &["****r"]);
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&["XA COMMIT '{}'", "DELETE FROM {}.prepared"]);
+    cluster.job_command("resume");
+    await_target(&cluster, "SELECT e FROM {}.lifted WHERE id = 2", &["clear"]);
+    assert_equal(&cluster);
+    assert!(!target_has_seen_marker(&cluster));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_former_mask_that_no_longer_fits_can_be_replaced() {
+    let rule = |masks: &str| format!("[[tables]]\nschema = \"{{}}\"\nmask = {{ {masks} }}\n");
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, a VARCHAR(20), b VARCHAR(20))";
+    let mut cluster = cluster_with("unfit", &[create], &rule("a = \"null\", b = \"null\""));
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.t MODIFY b VARCHAR(20) NOT NULL",
+        &format!("INSERT INTO {{}}.t VALUES (1, 'x{MARKER}', 'bb'), (2, 'aa', 'bb')"),
+        "DELETE FROM {}.t WHERE id = 1",
+    ]);
+    cluster.await_failure("PEER1125");
+    update_rules(&mut cluster, &rule("a = { keep_last = 10 }"));
+    cluster.job_command("restart");
+    cluster.await_status("the advice", |status| {
+        status["failure"]["fix"].to_string().contains("still apply to the backlog")
+    });
+    update_rules(&mut cluster, &rule("a = { keep_last = 10 }, b = { keep_last = 1 }"));
+    cluster.job_command("restart");
+    await_target(&cluster, "SELECT * FROM {}.t", &["2 ** *b"]);
+    update_rules(&mut cluster, &rule("a = { keep_last = 10 }"));
+    await_target(&cluster, "SELECT * FROM {}.t", &["2 ** bb"]);
+
+    // No mask fits a key.
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (3, 'x', 'b')",
+        "ALTER TABLE {}.t DROP PRIMARY KEY, ADD PRIMARY KEY (id, a)",
+    ]);
+    cluster.await_failure("PEER1125");
+    update_rules(&mut cluster, "[[tables]]\nschema = \"{}\"\n");
+    cluster.job_command("restart");
+    cluster.await_status("the advice", |status| {
+        status["failure"]["fix"].to_string().contains("still apply to the backlog")
+    });
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_same(&cluster, "SELECT * FROM {}.t", "SELECT * FROM {}.t");
+    assert!(!target_has_seen_marker(&cluster));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_new_mask_applies_to_a_column_that_the_backlog_has_under_another_name() {
+    let mut cluster = paused_job("newmask", "");
+    cluster.on_source(&[
+        &format!("INSERT INTO {{}}.t VALUES (3, '{MARKER}', 'e')"),
+        "ALTER TABLE {}.t CHANGE n name VARCHAR(20)",
+    ]);
+    update_rules(&mut cluster, &MASKED.replace("mask = {", "mask = { name = \"null\","));
+    cluster.job_command("resume");
+    await_target(&cluster, "SELECT id, name FROM {}.t", &["1 NULL", "2 NULL", "3 NULL"]);
+    assert!(!target_has_seen_marker(&cluster));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_p13_new_mask_applies_at_once_and_keeps_the_backlog_of_new_tables() {
+    let soft = "[[tables]]\nschema = \"{}\"\non_delete = { set = \"deleted_at\" }\n";
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(20))";
+    for (name, resyncs) in [("atonce", false), ("atonceresync", true)] {
+        let mut cluster = cluster_with(name, &[create], soft);
+        cluster.start_job();
+        cluster.job_command("pause");
+        cluster.await_state("paused");
+        update_rules(&mut cluster, &format!("{soft}mask = {{ e = \"null\" }}\n"));
+        cluster.on_source(&[
+            &format!("INSERT INTO {{}}.t VALUES (1, '{MARKER}')"),
+            "CREATE TABLE {}.later LIKE {}.t",
+            "INSERT INTO {}.later SELECT * FROM {}.t",
+            "DELETE FROM {}.t",
+            "DELETE FROM {}.later",
+        ]);
+        if resyncs {
+            cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+        }
+        cluster.job_command("resume");
+        for table in ["t", "later"] {
+            await_target(
+                &cluster,
+                &format!("SELECT id, e, deleted_at IS NULL FROM {{}}.{table}"),
+                &["1 NULL 0"],
+            );
+        }
+        assert_equal(&cluster);
+        assert!(!target_has_seen_marker(&cluster));
+    }
 }

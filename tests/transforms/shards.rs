@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
-use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
+use super::{
+    assert_equal, await_same, await_settled, await_target, cluster_with, follow_advice, target_rows, update_rules, verify,
+};
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start};
@@ -140,6 +142,16 @@ fn shard_is_truncated_dropped_renamed_and_added_again_by_itself() {
     await_settled(&cluster);
     let kept = target_rows(&cluster, "SELECT u, v FROM {}.o WHERE shard = 'o_3'");
     assert_eq!(kept, ["1002 7", "1003 7"]);
+
+    cluster.on_source(&["DROP TABLE {}.o_1, {}.o_5", "ALTER TABLE {}.o_0 DROP u, ADD u TINYINT"]);
+    cluster.await_state("paused");
+    cluster.job_command("resume");
+    await_same(
+        &cluster,
+        "SELECT id, u FROM {}.o_0",
+        "SELECT id, u FROM {}.o WHERE shard = 'o_0'",
+    );
+    assert_eq!(target_rows(&cluster, "SELECT u, v FROM {}.o WHERE shard = 'o_3'"), kept);
 }
 
 #[test]
@@ -156,6 +168,102 @@ fn p14_resync_exchanges_unique_values_although_a_dropped_column_remains() {
     ]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     await_shards(&cluster, &[0, 1], "id, u");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_column_is_renamed_on_one_shard_at_a_time_while_the_others_are_written() {
+    let cluster = cluster_with("rename", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 3, 3);
+    cluster.on_source(&["UPDATE {}.o_1 SET v = id", "UPDATE {}.o_2 SET v = -id"]);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.o_0 RENAME COLUMN v TO w",
+        "UPDATE {}.o_1 SET v = 11 WHERE id = 1",
+        "ALTER TABLE {}.o_1 RENAME COLUMN v TO w",
+        "UPDATE {}.o_1 SET w = 12 WHERE id = 2",
+        "UPDATE {}.o_2 SET v = 21 WHERE id = 1",
+    ]);
+    assert!(follow_advice(&cluster).contains("1054"));
+    assert_equal(&cluster);
+
+    cluster.on_source(&[
+        "INSERT INTO {}.o_0 VALUES (4, 4, 4)",
+        "INSERT INTO {}.o_2 VALUES (4, 4, 24)",
+        "ALTER TABLE {}.o_2 RENAME COLUMN v TO w",
+    ]);
+    await_shards(&cluster, &[0, 1, 2], "id, u, w");
+    assert_equal(&cluster);
+
+    // The old column is still on the target, with its values.
+    cluster.on_source(&["ALTER TABLE {}.o_2 ADD v INT"]);
+    await_same(
+        &cluster,
+        "SELECT id, v FROM {}.o_2",
+        "SELECT id, v FROM {}.o WHERE shard = 'o_2'",
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_shard_keeps_its_values_in_a_column_that_another_shard_has_renamed() {
+    let cluster = cluster_with("pending", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 1);
+    cluster.start_job();
+    cluster.on_source(&[
+        "UPDATE {}.o_1 SET v = 7",
+        "ALTER TABLE {}.o_0 RENAME COLUMN v TO w",
+        "ALTER TABLE {}.o_1 ADD x INT",
+        "ALTER TABLE {}.o_0 DROP w",
+        "ALTER TABLE {}.o_0 ADD v INT",
+    ]);
+    assert!(cluster.await_state("paused").to_string().contains("defines the renamed"));
+    assert_eq!(target_rows(&cluster, "SELECT w FROM {}.o WHERE shard = 'o_1'"), ["7"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn rolling_change_continues_after_a_resync_has_added_the_column() {
+    let cluster = cluster_with("midroll", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 2);
+    cluster.start_job();
+    cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.o_0 ADD c INT NOT NULL"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_target(&cluster, "SELECT DISTINCT c FROM {}.o", &["0"]);
+    cluster.on_source(&["INSERT INTO {}.o_1 VALUES (3, 3, 3)"]);
+    assert_equal(&cluster);
+    cluster.on_source(&[
+        "ALTER TABLE {}.o_1 ADD c INT NOT NULL",
+        "INSERT INTO {}.o_1 VALUES (4, 4, 4, 4)",
+    ]);
+    await_shards(&cluster, &[0, 1], "id, c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn shard_is_resynchronized_after_its_contradiction_is_accepted() {
+    let cluster = cluster_with("accepted", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 3);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.o_0 ADD c INT DEFAULT 1",
+        "ALTER TABLE {}.o_1 ADD c INT DEFAULT 2",
+    ]);
+    cluster.await_state("paused");
+    cluster.job_command("resume");
+    await_shards(&cluster, &[0, 1], "id, c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn check_and_submit_agree_on_an_update_that_removes_the_origin() {
+    let mut cluster = cluster_with("recheck", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 1);
+    cluster.start_job();
+    cluster.cli(&["check", &cluster.file()]);
+    cluster.job.extra = cluster.expand(MERGED);
+    assert!(cluster.refusal(&["submit", "--update", &cluster.file()]).contains("PEER1122"));
+    assert!(cluster.refusal(&["check", &cluster.file()]).contains("PEER1122"));
 }
 
 #[test]
@@ -256,4 +364,9 @@ fn kafka_records_have_the_origin_in_their_key_and_masked_values() {
         shown.map(|line| line.replace('"', "")).sorted().collect_vec(),
         ["{id:1,shard:t2} **z", "{id:1,shard:t} ***d"]
     );
+
+    let file = cluster.kafka_job_file("key_columns = { \"{}.t\" = [\"id\"] }\ndebezium.truncates = true");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("add = { shard", "add = { part")).unwrap();
+    assert!(cluster.refusal(&["submit", "--update", &file]).contains("different keys"));
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
+use crate::support::cluster::TestCluster;
 use crate::support::writer::Writer;
 
 const SOFT: &str = "[[tables]]\nschema = \"{}\"\non_delete = { set = \"deleted_at\" }\n";
@@ -172,4 +173,88 @@ fn two_way_replication_and_failback_refuse_transforms() {
     cluster.job.sink = "loop = \"guard\"\n".into();
     let refusal = cluster.refusal(&["submit", "--update", &cluster.file()]);
     assert!(refusal.contains("cannot be reversed"), "{refusal}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_p15_deleted_rows_keep_their_values_when_the_source_narrows_a_column() {
+    for (name, rule) in [
+        ("narrow", SOFT),
+        ("narrowskip", "[[tables]]\nschema = \"{}\"\non_delete = \"skip\"\n"),
+    ] {
+        let setup = [
+            "CREATE TABLE {}.t (id INT PRIMARY KEY, n INT, s VARCHAR(9), k INT)",
+            "INSERT INTO {}.t VALUES (1, NULL, 'long text', 1000), (2, NULL, 'a', 1000)",
+        ];
+        let cluster = cluster_with(name, &setup, rule);
+        cluster.start_job();
+        cluster.on_source(&[
+            "DELETE FROM {}.t WHERE id = 1",
+            "UPDATE {}.t SET n = 5",
+            "ALTER TABLE {}.t MODIFY n INT NOT NULL, CHANGE s short VARCHAR(2)",
+            "ALTER TABLE {}.t MODIFY n BIGINT NOT NULL",
+            "SET sql_mode = ''",
+            "ALTER TABLE {}.t MODIFY k TINYINT",
+        ]);
+        cluster.on_source(&[
+            "ALTER TABLE {}.t ADD x TEXT, ADD y VARCHAR(2000) CHARSET utf8mb4",
+            "UPDATE {}.t SET x = 'x'",
+            "ALTER TABLE {}.t MODIFY x VARCHAR(9) DEFAULT 'x', MODIFY y VARCHAR(9) CHARSET utf8mb4",
+            "ALTER TABLE {}.t ADD KEY (y)",
+        ]);
+        if rule == SOFT {
+            cluster.on_source(&["ALTER TABLE {}.t ADD CHECK (k < 200)"]);
+        }
+        await_target(
+            &cluster,
+            "SELECT id, n, short, k FROM {}.t",
+            &["1 NULL long text 1000", "2 5 a 127"],
+        );
+        assert_equal(&cluster);
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_update_skips_the_backlog_of_an_archive_only_on_request() {
+    let mut cluster = cluster_with("skipped", &[CREATE, "INSERT INTO {}.t VALUES (1, 1)"], SOFT);
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[
+        "DELETE FROM {}.t",
+        "ALTER TABLE {}.t ADD c INT",
+        "INSERT INTO {}.t VALUES (3, 3, 1)",
+    ]);
+    update_rules(&mut cluster, &format!("{SOFT}where = \"c > 0\"\n"));
+    cluster.job_command("resume");
+    let advice = cluster.expand("peer resync skipped --table {}.t --yes");
+    assert!(cluster.await_state("failed").to_string().contains(&advice));
+    cluster.cli(&advice.split(' ').skip(1).collect_vec());
+    await_target(&cluster, ROWS, &["1 1 deleted", "3 3 live"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_archive_continues_after_a_cascade_was_added_and_removed() {
+    let mut cluster = TestCluster::builder("cascaded")
+        .private_source(&["--innodb_native_foreign_keys=ON"])
+        .one_peer()
+        .build();
+    cluster.on_source(&[
+        "CREATE TABLE {}.p (id INT PRIMARY KEY)",
+        CREATE,
+        "INSERT INTO {}.p VALUES (1), (2)",
+        "INSERT INTO {}.t VALUES (1, 1), (2, 2)",
+    ]);
+    cluster.job.extra = cluster.expand(SOFT);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.t ADD CONSTRAINT up FOREIGN KEY (u) REFERENCES {}.p (id) ON DELETE CASCADE",
+        "DELETE FROM {}.p WHERE id = 1",
+    ]);
+    cluster.await_failure("PEER1362");
+    cluster.on_source(&["ALTER TABLE {}.t DROP FOREIGN KEY up"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    await_target(&cluster, ROWS, &["1 1 deleted", "2 2 live"]);
 }

@@ -27,9 +27,7 @@ use crate::core::check::finding::Severity;
 use crate::core::check::report::{CheckLine, Checks};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
-use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
-use crate::core::job::update_plan::Recheck;
 
 const HELP: &str = "\
 Example: peer check orders.toml
@@ -96,13 +94,10 @@ impl PeerCommand for CheckJob {
 async fn check_spec(peer: &PeerHandle, spec: &JobSpec) -> Checks {
     let known = live_job(peer, &spec.name).ok();
     let checks = check_job(peer, spec, known.is_some()).await;
-    // If the job will resume from its previous progress, its tables are expected to exist on the target. The check must not
-    // advise removing them.
-    let goes_on = |old: &JobRecord| update_recheck(old, &json_of(spec), &peer.view()) != Recheck::Everything;
-    if known.is_some_and(|old| old.claim.is_some() && goes_on(&old)) {
-        return checks.for_existing_job();
+    match known.filter(|old| old.claim.is_some()) {
+        Some(old) => checks.for_update(update_recheck(&old, &json_of(spec), &peer.view())),
+        None => checks,
     }
-    checks
 }
 
 /// Adds the name of a two-way file's reverse job to the object of a finding, because that job's source is the file's target.

@@ -20,7 +20,7 @@ use crate::commands::arguments::{JobText, ParsedJob};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job::resync::two_way_update_fault;
+use crate::commands::job::resync::rule_update_fault;
 use crate::commands::job::submit::json_of;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
@@ -121,7 +121,7 @@ async fn plan_job(peer: &PeerHandle, spec: &JobSpec) -> PlanView {
         tables.own.clone()
     };
     if let Some(scope) = &scope {
-        plan.faults.extend(two_way_update_fault(scope, spec, &own));
+        plan.faults.extend(rule_update_fault(scope, spec, &own));
     }
     let others = overlap_findings(peer, spec, &own).await;
     let json = json_of(spec);
@@ -321,12 +321,7 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
     if recheck == Recheck::None {
         return Ok(Vec::new());
     }
-    let checks = check_job(peer, spec, true).await;
-    warnings_or_refusal(match recheck {
-        Recheck::None | Recheck::Everything => checks,
-        Recheck::Databases => checks.for_existing_job(),
-        Recheck::Tables => checks.for_added_tables(),
-    })
+    warnings_or_refusal(check_job(peer, spec, true).await.for_update(recheck))
 }
 
 /// Returns the warnings among `checks`, or an error with the failures.

@@ -23,7 +23,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::check;
 use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
-use crate::commands::job::resync::two_way_update_fault;
+use crate::commands::job::resync::rule_update_fault;
 use crate::commands::job_change::{live_job, refuse_during_switch, table_error};
 use crate::commands::target::target_error;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
@@ -259,7 +259,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
         && (&before.tables, &before.selection) != (&new.tables, &new.selection)
     {
         let tables = job_tables(peer.me(), &new).await;
-        faults.extend(two_way_update_fault(&before.scope(), &new, &tables));
+        faults.extend(rule_update_fault(&before.scope(), &new, &tables));
     }
     Faults(faults).or(()).map_err(CommandError::exists)
 }
@@ -352,6 +352,9 @@ pub struct SubmitView {
     /// The epoch that `--adopt` fenced; `None` if no progress was adopted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_epoch: Option<u64>,
+    /// The job had failed before. It uses this version after `peer restart`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_restart: bool,
     /// The warnings of the check, and any unmet prerequisites that the job is waiting for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<CheckLine>,
@@ -383,6 +386,7 @@ impl SubmitView {
             seen_by: seen_by as u64,
             peers: peers.max(1) as u64,
             adopted_epoch: None,
+            needs_restart: record.has_failed(),
             warnings: Vec::new(),
             reverse: None,
         }
@@ -405,9 +409,17 @@ impl ResponseText for SubmitView {
                 self.name, lack.finding.id
             )
         });
+        let restart = if self.needs_restart {
+            format!(
+                "{0} has failed; run `peer restart {0}` to continue with this version\n",
+                self.name
+            )
+        } else {
+            String::new()
+        };
         let reverse = self.reverse.as_ref().map_or_else(String::new, |reverse| reverse.text(width));
         format!(
-            "{} {done}: version {}, on {} of {} peers\n{adopted}{waits}{warnings}{reverse}",
+            "{} {done}: version {}, on {} of {} peers\n{adopted}{restart}{waits}{warnings}{reverse}",
             self.name, self.version, self.seen_by, self.peers
         )
     }

@@ -12,6 +12,7 @@ use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::update_plan::Recheck;
 use crate::core::job_pattern::JobPattern;
 use crate::core::schema::TableDefinition;
 use crate::core::scope::selection::choose_one;
@@ -296,17 +297,15 @@ impl Checks {
         self.0.extend(findings.into_iter().map(check));
     }
 
-    /// Removes the checks that apply only to a new job. A job that resumes already has its tables and rows on the target.
+    /// Keeps the checks that apply to an update. A job that resumes already has its tables and rows on the target.
     #[must_use]
-    pub fn for_existing_job(mut self) -> Self {
-        self.0.retain(|check| !NEW_JOB_CHECKS.contains(&check.finding.id));
-        self
-    }
-
-    /// Removes the start position check, which does not apply to an existing job whose tables change.
-    #[must_use]
-    pub fn for_added_tables(mut self) -> Self {
-        self.0.retain(|check| check.finding.id != ErrorCode::StartPosition);
+    pub fn for_update(mut self, recheck: Recheck) -> Self {
+        let skipped: &[ErrorCode] = match recheck {
+            Recheck::None | Recheck::Databases => &NEW_JOB_CHECKS,
+            Recheck::Tables => &[ErrorCode::StartPosition],
+            Recheck::Everything => &[],
+        };
+        self.0.retain(|check| !skipped.contains(&check.finding.id));
         self
     }
 
@@ -371,7 +370,7 @@ mod tests {
             [bad(ErrorCode::StartPosition), bad(ErrorCode::DatabaseLogin)],
         );
         let left: Vec<ErrorCode> = checks
-            .for_existing_job()
+            .for_update(Recheck::Databases)
             .refusals()
             .0
             .into_iter()

@@ -7,7 +7,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::change::ChangeIntent;
-use crate::core::scope::selection::NamePattern;
+use crate::core::scope::selection::{NamePattern, blame_former_masks};
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
 use crate::core::sql::name::{has_name, is_same_name};
@@ -23,10 +23,18 @@ const APPLY_UPDATE: &str = "run `peer submit --update FILE` and `peer restart JO
 /// # Errors
 /// A column that the job would send unmasked may hold the values of a masked column.
 pub(crate) fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+    check_steps(ddl, tables, wanted).map_err(|fault| match fault.code {
+        ErrorCode::MaskAtRisk if !wanted.selection.former.is_empty() => blame_former_masks(fault),
+        _ => fault,
+    })
+}
+
+fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
     let known = |name: &TableName| tables.iter().find(|table| table.name == *name);
     let mapped = || match ddl.resolved_table().map(|table| with_map(table.clone(), wanted, &[])) {
         // The sink reports any other fault, because it may skip the statement.
         Some(Err(faults)) => match faults.into_iter().find(|fault| fault.code == ErrorCode::InvalidTransform) {
+            Some(fault) if !wanted.selection.former.is_empty() => Err(fault),
             Some(fault) => Err(Fault {
                 fix: fault.fix.map(|fix| {
                     format!(
@@ -90,48 +98,19 @@ pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], b
         });
         match tables.iter().find(|known| known.name == new.name) {
             _ if old_rule != new_rule => {}
-            Some(known) => check_replaced(known, new)?,
+            // The change may end the table's former masks.
+            Some(known) => check_replaced(with_map(known.clone(), &after, &[]).as_ref().unwrap_or(known), new)?,
             None => check_new(new, tables, &after)?,
         }
     }
     Ok(())
 }
 
-/// Whether new rules leave a masked column of these tables without its mask, and mask none of their clear columns.
-pub(crate) fn only_removes_masks(tables: &[TableSchema], wanted: &TableSelector) -> bool {
-    let mut changes = Vec::new();
-    for table in tables {
-        let Some(rule) = wanted.choice(&table.name).and_then(|chosen| chosen.rule) else {
-            continue;
-        };
-        for column in table.columns.iter().filter(|column| table.is_replicated(&column.name)) {
-            let was_masked = table.transforms().mask_of(&column.name).is_some();
-            let is_masked = rule.transforms.mask_of(&column.name).is_some();
-            changes.extend((was_masked != is_masked).then_some(was_masked));
-        }
-    }
-    !changes.is_empty() && changes.into_iter().all(|is_removed| is_removed)
-}
-
-/// Whether an update only adapts a table's masks to columns that the source has renamed or dropped. The table then keeps its mapping
-/// until the stream reaches that statement, and need not be resynchronized. `present` is the table as the source has it now.
-pub(crate) fn follows_schema_change(
-    known: &TableSchema,
-    present: &TableSchema,
-    before: &TableSelector,
-    after: &TableSelector,
-) -> bool {
-    let rule = |selector: &TableSelector| {
-        let mut rule = selector.choice(&known.name)?.rule?;
-        let masks = std::mem::take(&mut rule.transforms.mask);
-        Some((masks, (rule, selector.selection.skip.clone())))
-    };
-    let (Some((old, old_rest)), Some((new, new_rest))) = (rule(before), rule(after)) else {
-        return false;
-    };
-    let has = |table: &TableSchema, name: &str| table.definition.column(name).is_some();
-    let mut changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
-    old_rest == new_rest && old != new && changed.all(|name| has(known, name) != has(present, name))
+/// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`.
+pub(crate) fn may_be_masked_later(logged: &TableSchema, present: &TableSchema) -> bool {
+    let lacks = |table: &TableSchema, name: &str| table.definition.column(name).is_none();
+    present.transforms().mask.keys().any(|name| lacks(logged, name))
+        && clear_columns(logged).any(|column| lacks(present, &column.name))
 }
 
 /// Checks that a new mapping of the same definition sends no column that was masked.
@@ -274,7 +253,7 @@ pub(crate) fn changed_mask(before: &TableSchema, after: &TableSchema, intent: &C
         old.is_some_and(|old| {
             before.transforms().mask_of(&old.name) == after.transforms().mask_of(&new.name)
                 && (old.kind == new.kind || can_store(&new.kind, &old.kind))
-                && old.charset == new.charset
+                && (&old.charset, &old.collation) == (&new.charset, &new.collation)
                 && (new.is_nullable || !old.is_nullable)
         })
     };

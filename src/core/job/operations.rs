@@ -163,7 +163,8 @@ pub fn edit(
 
 /// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
 /// other, it keeps its position, because an archive or Kafka needs the changes in between.
-const NEEDS_NEW_POSITION: [ErrorCode; 18] = [
+const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
+    ErrorCode::InvalidTransform,
     ErrorCode::TargetPositionMoved,
     ErrorCode::UnreadableRow,
     ErrorCode::NotReplicable,

@@ -349,6 +349,11 @@ impl JobRecord {
         self.incarnation.0 % 2 == 1
     }
 
+    /// Whether a fatal error holds the job until `peer restart`.
+    pub fn has_failed(&self) -> bool {
+        self.holds.values().any(|hold| hold.kind == HoldKind::Failed)
+    }
+
     /// Whether this record is the tombstone of a purged job. A record with incarnation 0 is not a tombstone, because it holds
     /// only registers.
     pub fn is_purged(&self) -> bool {

@@ -5,7 +5,7 @@
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::core::job::record::{HoldKind, JobRecord};
+use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::selection::source_names;
 use crate::core::table::schema::TableName;
@@ -30,7 +30,7 @@ impl Remedy {
         let Some(spec) = record.job_spec() else { return Vec::new() };
         let command = |verb: &str| vec![verb.to_owned(), record.name.to_string()];
         let resync = |tables: &[TableName]| [command("resync"), resync_options(&spec, tables)].concat();
-        let has_failed = record.holds.values().any(|hold| hold.kind == HoldKind::Failed);
+        let has_failed = record.has_failed();
         let first = match self {
             Self::Approve => has_failed.then(|| command("restart")),
             Self::Resync => Some(resync(&[])),

@@ -68,6 +68,7 @@ fn has_unpredictable_rows(step: &DdlStep, ddl: &Ddl, outcome: &DdlOutcome, old: 
         session: &ddl.session,
         target: ddl.session.server,
         is_by_tool,
+        may_keep_wider_columns: false,
         // Consumers can number the rows in a column that they have, but get a new column only from new records.
         has_all_rows: !new
             .definition

@@ -67,6 +67,9 @@ pub(crate) fn alignment(
         .collect();
     for (column, needed) in after.columns.iter_mut().zip(Column::all(wanted)) {
         let Some(at) = found.iter().position(|own| own.name.eq_ignore_ascii_case(&needed.name)) else {
+            if shards.iter().any(|shard| shard.column(&column.name).is_none()) && !has_name(&key_columns, &column.name) {
+                *column = column.omissible(current.server.family);
+            }
             continue;
         };
         let own = &current.columns[at];
@@ -83,16 +86,20 @@ pub(crate) fn alignment(
         };
         if is_kept || column_likeness(own, column) != Likeness::Different {
             column.clone_from(own);
+        } else if own.is_nullable && !ownership.has_all_rows() {
+            column.allow_null();
         }
         if has_name(&key_columns, &column.name) {
             column.is_nullable = false;
             column.default.take_if(|default| *default == ColumnDefault::Null);
         }
     }
-    // A dropped column that keeps its values must let new rows omit it.
+    // A column that keeps the values of other rows must let this table's new rows omit it.
     for name in current.required_columns().iter().filter(|_| droppable.is_none()) {
-        let is_dropped = wanted.column(name).is_none() && known.is_some_and(|known| known.column(name).is_some());
-        let own = current.column(name).filter(|_| is_dropped);
+        let is_replicated = known.into_iter().chain(shards).any(|table| table.column(name).is_some());
+        let own = current
+            .column(name)
+            .filter(|_| is_replicated && wanted.column(name).is_none());
         after.columns.extend(own.map(|own| ColumnDefinition {
             is_nullable: true,
             ..own.clone()

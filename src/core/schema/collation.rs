@@ -150,6 +150,27 @@ impl SqlCollation {
         self.0 == "binary"
     }
 
+    /// Whether converting the letters A to Z to lowercase is known to give equal text. In Turkish or Danish, it does not.
+    pub(crate) fn ignores_ascii_case(&self) -> bool {
+        let rules = self.name().split_once('_').and_then(|(_, rules)| rules.strip_suffix("_ci"));
+        matches!(
+            rules,
+            Some(
+                "general"
+                    | "unicode"
+                    | "unicode_520"
+                    | "0900_ai"
+                    | "0900_as"
+                    | "uca1400_ai"
+                    | "uca1400_as"
+                    | "swedish"
+                    | "chinese"
+                    | "japanese"
+                    | "korean"
+            )
+        )
+    }
+
     pub fn is_utf8(&self) -> bool {
         matches!(self.charset(), "utf8mb3" | "utf8mb4")
     }

@@ -49,6 +49,8 @@ pub struct Circumstances<'a> {
     pub is_by_tool: bool,
     /// Whether the target's table has exactly the source's rows.
     pub has_all_rows: bool,
+    /// Whether the target may keep a column's wider definition for the sake of other rows, and then converts no values.
+    pub may_keep_wider_columns: bool,
     /// The generated columns that are ordinary columns on the target, by their names after the change.
     pub plain_columns: &'a [String],
     /// The columns that are not replicated, by their names after the change.
@@ -346,7 +348,8 @@ impl Judge<'_> {
         if numbers_rows && !self.numbers_alike() || old.generated.is_some() && self.on.is_by_tool {
             return false;
         }
-        (is_lossless && !replaces_nulls || self.is_replayed()) && (!converts_zone || self.has_same_zone())
+        let is_repeated = self.is_replayed() && !self.on.may_keep_wider_columns;
+        (is_lossless && !replaces_nulls || is_repeated) && (!converts_zone || self.has_same_zone())
     }
 
     fn partitions_alike(&self) -> bool {

@@ -49,6 +49,7 @@ fn risk(source: ServerVersion, before: &TableDefinition, sql: &str, target: Serv
         target,
         is_by_tool: false,
         has_all_rows: true,
+        may_keep_wider_columns: false,
         plain_columns: &[],
         omitted_columns: &[],
     };

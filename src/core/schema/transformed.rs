@@ -35,6 +35,14 @@ impl ColumnDefinition {
         }
     }
 
+    /// Makes a NOT NULL column nullable, unless the server supplies its values.
+    pub(crate) fn allow_null(&mut self) {
+        if !self.is_nullable && !self.is_auto_increment && self.generated.is_none() {
+            self.is_nullable = true;
+            self.default.get_or_insert(ColumnDefault::Null);
+        }
+    }
+
     /// Returns a nullable TIMESTAMP(6) column.
     pub(crate) fn timestamp(name: &str) -> Self {
         Self {

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::scope::selection::{SelectedTable, Selection, choose_one};
+use crate::core::scope::selection::{FormerSelection, SelectedTable, Selection, TablePattern, choose_one};
 use crate::core::scope::selector::TableSelector;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
+use crate::core::table::transform::Mask;
 
 /// The key in `resyncs` of the request for all tables. No table has this name, or one of the next two.
 pub const ALL_TABLES: &str = "*";
@@ -105,7 +106,9 @@ impl JobScope {
         let Some(before) = before else {
             return Some(ScopeEffect::Comes);
         };
-        let is_same = has_same_mapping(&before, &after) && self.selection.skip == next.selection.skip;
+        let is_same = has_same_mapping(&before, &after)
+            && self.selection.skip == next.selection.skip
+            && self.selection.former_masks(&before) == next.selection.former_masks(&after);
         Some(if is_same && !self.is_older(next, table) {
             ScopeEffect::Stays
         } else {
@@ -113,8 +116,45 @@ impl JobScope {
         })
     }
 
+    /// Returns the scope that follows this one on the way to `next`. If the masks change, the former ones still apply at first. They
+    /// end in a step of their own, which must wait until the stream has passed the update.
+    #[must_use]
+    pub(crate) fn step_towards(&self, next: &Self) -> Self {
+        let mut own = self.clone();
+        let mut former = std::mem::take(&mut own.selection.former);
+        if own == *next {
+            return own;
+        }
+        let mut step = next.clone();
+        if own.masks().ne(next.masks()) {
+            // New masks cannot wait, whereas a request for all tables waits for the tables that the backlog creates.
+            step.resyncs.remove(ALL_TABLES);
+            step.resyncs.extend(own.resyncs.remove_entry(ALL_TABLES));
+            former.push(FormerSelection {
+                exact: own.tables,
+                selection: own.selection,
+            });
+        }
+        step.selection.former = former;
+        step
+    }
+
+    /// Whether replacing this scope with `next` ends the former masks.
+    pub(crate) fn ends_former_masks(&self, next: &Self) -> bool {
+        !self.selection.former.is_empty() && next.selection.former.is_empty()
+    }
+
+    pub(crate) fn has_masks(&self) -> bool {
+        self.masks().next().is_some() || !self.selection.former.is_empty()
+    }
+
+    fn masks(&self) -> impl Iterator<Item = (&TablePattern, &BTreeMap<String, Mask>)> {
+        let rules = self.selection.rules.iter().map(|rule| (&rule.which, &rule.transforms.mask));
+        rules.filter(|(_, masks)| !masks.is_empty())
+    }
+
     /// Whether `next` has a newer resync request for the table than this scope has.
-    fn is_older(&self, next: &Self, table: &TableName) -> bool {
+    pub(crate) fn is_older(&self, next: &Self, table: &TableName) -> bool {
         self.lacks_request(next, &table.to_string()) || self.lacks_request(next, ALL_TABLES)
     }
 

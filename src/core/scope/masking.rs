@@ -72,6 +72,7 @@ pub(crate) enum ColumnMask {
     Hash {
         key: Option<hmac::Key>,
         input: HashInput,
+        ignores_case: bool,
     },
 }
 
@@ -113,6 +114,7 @@ impl ColumnMask {
                 Ok(Self::Hash {
                     key: keys.0.get(secret).cloned(),
                     input: input.ok_or("a string or integer column for `hash`")?,
+                    ignores_case: text.is_some_and(SqlCollation::ignores_ascii_case),
                 })
             }
         }
@@ -123,15 +125,23 @@ impl ColumnMask {
         match self {
             Self::Constant(constant) => constant.as_deref().map(Cow::Borrowed),
             Self::KeepLast { count, is_utf8 } => Some(keep_last(value?, *count, *is_utf8).into()),
-            Self::Hash { key, input } => {
+            Self::Hash {
+                key,
+                input,
+                ignores_case,
+            } => {
                 let value = value?;
                 let key = key.as_ref().expect("the keys were loaded for this table's masks");
-                let tag = match input {
-                    HashInput::Bytes => hmac::sign(key, value),
-                    HashInput::Text(charset) => hmac::sign(key, charset.decode(value).as_bytes()),
-                    HashInput::Signed => hmac::sign(key, signed_little_endian(value).to_string().as_bytes()),
-                    HashInput::Unsigned => hmac::sign(key, little_endian(value).to_string().as_bytes()),
+                let mut message = match input {
+                    HashInput::Bytes => value.to_vec(),
+                    HashInput::Text(charset) => charset.decode(value).as_bytes().to_vec(),
+                    HashInput::Signed => signed_little_endian(value).to_string().into_bytes(),
+                    HashInput::Unsigned => little_endian(value).to_string().into_bytes(),
                 };
+                if *ignores_case {
+                    message.make_ascii_lowercase();
+                }
+                let tag = hmac::sign(key, &message);
                 Some(HEXLOWER.encode(tag.as_ref()).into_bytes().into())
             }
         }

@@ -18,7 +18,7 @@ use crate::core::scope::name_regex::NameRegex;
 use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableName;
-use crate::core::table::transform::Transforms;
+use crate::core::table::transform::{Mask, Transforms, combined_masks};
 
 /// Schemas that belong to the server: never replicated.
 pub const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
@@ -39,6 +39,16 @@ pub struct Selection {
     pub excludes: Vec<TablePattern>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skip: Vec<RowKind>,
+    /// The selections that updates have replaced, oldest first, while their masks still apply
+    /// (docs/algorithms/transforms.md#updates). Always empty in a job's spec.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<FormerSelection>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerSelection {
+    pub exact: Vec<TableName>,
+    pub selection: Selection,
 }
 
 impl Selection {
@@ -57,7 +67,15 @@ impl Selection {
         if count > NAME_PATTERNS_MAX {
             return Err(too_many_patterns(count).into());
         }
-        which.map(matcher).try_for_each(|matcher| matcher.map(drop))
+        which.map(matcher).try_for_each(|matcher| matcher.map(drop))?;
+        self.former.iter().try_for_each(|former| former.selection.compile())
+    }
+
+    /// Returns the masks that the former selections have for a table; `None` if they do not select it, or mask it as its rule does.
+    pub(crate) fn former_masks(&self, table: &SelectedTable) -> Option<BTreeMap<String, Mask>> {
+        let rules = (self.former.iter()).filter_map(|former| choose_one(&former.exact, &former.selection, &table.name)?.rule);
+        let masks = rules.map(|rule| rule.transforms.mask).reduce(combined_masks)?;
+        (masks != table.rule.as_ref()?.transforms.mask).then_some(masks)
     }
 
     /// Returns the names of the secrets that the rules' masks use, without duplicates.
@@ -65,9 +83,8 @@ impl Selection {
         self.rules.iter().flat_map(|rule| rule.transforms.secrets()).collect()
     }
 
-    /// Whether the selection has no rules, no excludes and no skipped operations.
     pub fn is_empty(&self) -> bool {
-        self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty()
+        self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty() && self.former.is_empty()
     }
 }
 
@@ -205,6 +222,20 @@ pub struct SelectedTable {
     /// The columns that keep this table's rows distinct from those of other tables merged into the same target table, because
     /// the tables' filters allow disjoint ranges. The names are lowercase target column names.
     pub apart: Vec<String>,
+}
+
+/// Adds to a fault about masks that former masks may be its cause. Its new code lets `peer resync` leave the job's position.
+pub(crate) fn blame_former_masks(fault: Fault) -> Fault {
+    if !matches!(fault.code, ErrorCode::InvalidTransform | ErrorCode::MaskAtRisk) {
+        return fault;
+    }
+    let hint =
+        "The masks from before the last update still apply to the backlog; to skip the backlog instead, run `peer resync JOB`";
+    Fault {
+        code: ErrorCode::InvalidTransform,
+        fix: fault.fix.map(|fix| format!("{fix}. {hint}")),
+        ..fault
+    }
 }
 
 pub fn too_many_patterns(count: usize) -> Fault {
@@ -451,6 +482,7 @@ mod tests {
             rules,
             excludes: excludes.iter().map(|text| pattern(text)).collect(),
             skip: Vec::new(),
+            ..Selection::default()
         };
         let chosen = choose(&[], &selection, &found, EmptyRules::Refused).map_err(|faults| faults.to_string())?;
         Ok(chosen.iter().map(|table| format!("{} -> {}", table.name, table.to)).collect())
@@ -560,6 +592,7 @@ mod tests {
             rules: vec![rule("shop /a/", Some("b"), None), rule("shop", None, None)],
             excludes: vec![pattern("/x/ y")],
             skip: vec![RowKind::Delete],
+            ..Selection::default()
         };
         let json = serde_json::to_string(&selection).expect("writes");
         assert!(

@@ -2,19 +2,22 @@
 //!
 //! Called by the source task when a job starts (`mysql::source::tables`), and again after each schema change.
 
+use std::collections::BTreeMap;
+
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
+use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::index::{Index, IndexKind};
 use crate::core::schema::partition::Partitioning;
 use crate::core::scope::masking::{ColumnMask, MaskKeys};
 use crate::core::scope::matcher::Matcher;
-use crate::core::scope::selection::{SelectedTable, TableRule};
+use crate::core::scope::selection::{SelectedTable, TableRule, blame_former_masks};
 use crate::core::scope::selector::TableSelector;
 use crate::core::sql::name::{has_name, is_same_name};
 use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition};
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::transform::{ColumnRole, Mask, OnDelete, Transforms};
+use crate::core::table::transform::{ColumnRole, Mask, OnDelete, Transforms, combined_masks};
 
 /// Returns a table's mapping; `None` if the table is replicated unchanged.
 ///
@@ -33,6 +36,37 @@ pub(crate) fn map_of(
 /// # Errors
 /// Same as `map_of`.
 pub(crate) fn map_without(
+    table: &TableSchema,
+    chosen: &SelectedTable,
+    wanted: &TableSelector,
+    left_out: &[String],
+) -> Result<Option<TableMap>, Vec<Fault>> {
+    let (Some(former), Some(rule)) = (wanted.selection.former_masks(chosen), &chosen.rule) else {
+        return map_by_rule(table, chosen, wanted, left_out);
+    };
+    // The table is somewhere between the definitions for which the two rules were written. It may lack a column that only one of
+    // them masks, and a column may already have the type that only its new mask fits.
+    let mut rule = rule.clone();
+    let mut kept = BTreeMap::new();
+    let is_former = |name: &str| former.keys().any(|old| is_same_name(old, name));
+    (rule.transforms.mask).retain(|name, _| is_former(name) || ordinal(table, name).is_some());
+    for (name, mask) in &former {
+        let Some(column) = table.definition.column(name) else {
+            continue;
+        };
+        if rule.transforms.mask_of(name).is_none() || mask_fault(table, column, mask).is_none() {
+            kept.insert(name.clone(), mask.clone());
+        }
+    }
+    rule.transforms.mask = combined_masks(kept, rule.transforms.mask);
+    let chosen = SelectedTable {
+        rule: Some(rule),
+        ..chosen.clone()
+    };
+    map_by_rule(table, &chosen, wanted, left_out).map_err(|faults| faults.into_iter().map(blame_former_masks).collect())
+}
+
+fn map_by_rule(
     table: &TableSchema,
     chosen: &SelectedTable,
     wanted: &TableSelector,
@@ -215,42 +249,13 @@ fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
     let masked = (table.definition.columns.iter()).filter_map(|column| Some((column, map.transforms.mask_of(&column.name)?)));
     for (column, mask) in masked {
         let name = &column.name;
-        let mut refuse = |found: String, expected| faults.push(transform_fault(table, found, expected));
         let mut derived = table.definition.derived_columns(name).into_iter();
         if let Some(other) = derived.find(|other| is_sent(other) && map.transforms.mask_of(other).is_none()) {
             let found = format!("column `{other}`, which is computed from the masked column `{name}`");
-            refuse(found, "a mask for that column too, or a `columns` list without it");
+            let expected = "a mask for that column too, or a `columns` list without it";
+            faults.push(transform_fault(table, found, expected));
         }
-        if !is_sent(name) {
-            continue;
-        }
-        if let Err(expected) = ColumnMask::new(mask, column, &MaskKeys::default()) {
-            let null = if column.is_nullable { "" } else { " NOT NULL" };
-            refuse(
-                format!("a mask that does not fit `{name}` {}{null}", column.type_sql()),
-                expected,
-            );
-        }
-        let has_it = |index: &&Index| index.columns().any(|own| own == name);
-        let unique = (table.definition.indexes.iter()).find(|index| index.is_unique() && has_it(index));
-        let is_primary = |index: &Index| index.kind == IndexKind::Primary && has_it(&index);
-        let mut partitioning = table.definition.partitioning.iter().flat_map(Partitioning::expressions);
-        if has_name(&table.key_names(), name) || table.definition.indexes.iter().any(is_primary) {
-            let found = format!("a mask for `{name}`, which is part of the key");
-            refuse(
-                found,
-                "an unmasked key, because key values travel with the progress of a copy",
-            );
-        } else if let (Some(index), Mask::Value(_) | Mask::KeepLast(_)) = (unique, mask) {
-            let found = format!(
-                "a mask that gives `{name}` duplicate values in the unique key `{}`",
-                index.name
-            );
-            refuse(found, "`hash` or \"null\" for a column of a unique key");
-        } else if partitioning.any(|expression| expression.columns().any(|own| is_same_name(own, name))) {
-            let found = format!("a mask for `{name}`, by which the table is partitioned");
-            refuse(found, "unmasked partitioning columns");
-        }
+        faults.extend(mask_fault(table, column, mask).filter(|_| is_sent(name)));
     }
     let mut names: Vec<&str> = map.columns.iter().map(|mapped| mapped.name.as_str()).collect();
     for (name, role, _) in map.transforms.added_columns() {
@@ -269,6 +274,43 @@ fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
         names.push(name);
     }
     faults
+}
+
+/// Returns why a replicated column cannot have this mask; `None` if it can.
+fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Option<Fault> {
+    let name = &column.name;
+    let has_it = |index: &&Index| index.columns().any(|own| own == name);
+    let unique = (table.definition.indexes.iter()).find(|index| index.is_unique() && has_it(index));
+    let is_primary = |index: &Index| index.kind == IndexKind::Primary && has_it(&index);
+    let mut partitioning = table.definition.partitioning.iter().flat_map(Partitioning::expressions);
+    let (found, expected) = if has_name(&table.key_names(), name) || table.definition.indexes.iter().any(is_primary) {
+        (
+            format!("a mask for `{name}`, which is part of the key"),
+            "an unmasked key, because key values travel with the progress of a copy",
+        )
+    } else if let Err(expected) = ColumnMask::new(mask, column, &MaskKeys::default()) {
+        let null = if column.is_nullable { "" } else { " NOT NULL" };
+        (
+            format!("a mask that does not fit `{name}` {}{null}", column.type_sql()),
+            expected,
+        )
+    } else if let (Some(index), Mask::Value(_) | Mask::KeepLast(_)) = (unique, mask) {
+        (
+            format!(
+                "a mask that gives `{name}` duplicate values in the unique key `{}`",
+                index.name
+            ),
+            "`hash` or \"null\" for a column of a unique key",
+        )
+    } else if partitioning.any(|expression| expression.columns().any(|own| is_same_name(own, name))) {
+        (
+            format!("a mask for `{name}`, by which the table is partitioned"),
+            "unmasked partitioning columns",
+        )
+    } else {
+        return None;
+    };
+    Some(transform_fault(table, found, expected))
 }
 
 fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Fault {

@@ -8,6 +8,7 @@
 
 use crate::core::schema::TableDefinition;
 use crate::core::schema::index::Index;
+use crate::core::sql::name::has_name;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
 /// Returns the capacity in bytes of a TEXT or BLOB with a length prefix of this size.
@@ -50,6 +51,38 @@ pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
         // ENUM and SET values are replicated as numbers, so the target may only have extra members at the end.
         (Enum { members }, Enum { members: more }) | (Set { members }, Set { members: more }) => more.starts_with(members),
         _ => wanted == found,
+    }
+}
+
+/// Gives the columns of `table` the larger types that they have in `current`, and, outside the key, its nullability. `current_name`
+/// returns a column's name there.
+pub(crate) fn keep_wider_columns(
+    table: &mut TableDefinition,
+    current: &TableDefinition,
+    current_name: impl Fn(&str) -> Option<String>,
+) {
+    let key: Vec<String> = table
+        .row_key()
+        .into_iter()
+        .flat_map(Index::columns)
+        .map(str::to_owned)
+        .collect();
+    let new_indexes = table.indexes.iter().filter(|index| current.index(&index.name).is_none());
+    let newly_indexed: Vec<String> = new_indexes.flat_map(Index::columns).map(str::to_owned).collect();
+    for column in table.columns.iter_mut().filter(|column| column.generated.is_none()) {
+        let Some(own) = current_name(&column.name).and_then(|name| current.column(&name)) else {
+            continue;
+        };
+        let [found, wanted] = [own, column].map(Column::from);
+        // A longer string may not fit an index, and a TEXT or BLOB cannot have a literal default.
+        let is_allowed = own.data_type.is_blob() == column.data_type.is_blob()
+            && !(own.data_type.has_charset() && has_name(&newly_indexed, &column.name));
+        if is_allowed && found.kind != wanted.kind && can_store(&found.kind, &wanted.kind) && found.charset == wanted.charset {
+            column.data_type = own.data_type.clone();
+        }
+        if own.is_nullable && !has_name(&key, &column.name) {
+            column.allow_null();
+        }
     }
 }
 

@@ -192,6 +192,11 @@ impl TableSchema {
         self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
     }
 
+    /// Whether the target keeps rows that the source deletes, marked or not.
+    pub(crate) fn keeps_history(&self) -> bool {
+        self.is_archive() || self.transforms().deleted_at().is_some()
+    }
+
     /// Whether the job declares that others also write to the target table (`merge = true`).
     pub fn is_merged(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.merge)
@@ -401,6 +406,8 @@ pub(crate) fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<
     }
     if map.transforms.deleted_at().is_some() {
         definition.relax_unique_keys();
+        // A deleted row misses the updates that make the source's rows satisfy a new constraint.
+        definition.checks.clear();
     }
     let mut added = (map.transforms.added_columns()).map(|(name, _, constant)| added_column(name, constant));
     if map.transforms.has_origin() {

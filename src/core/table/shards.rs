@@ -12,6 +12,9 @@ use crate::core::sql::name::{has_name, is_same_name, quoted};
 use crate::core::table::compatibility::can_store;
 use crate::core::table::schema::Column;
 
+/// Describes the entry of `ShardChange::others` that stands for the rows of former shards. It has every column of the target.
+pub(crate) const FORMER_SHARD: &str = "a shard that has left its job";
+
 /// A schema change on one shard. All definitions are translated for the target, and use its names.
 pub(crate) struct ShardChange<'a> {
     /// The merged table as it is now.
@@ -33,6 +36,8 @@ pub(crate) struct MergedTable {
     pub intent: ChangeIntent,
     /// The new value of `TableState::retired_columns` for the shard.
     pub retired_columns: Vec<String>,
+    /// A column in which the shard's existing rows may have other values on the target than on the source.
+    pub stale_column: Option<String>,
 }
 
 /// A conflict between two shards: no definition of the target table suits both.
@@ -56,12 +61,13 @@ pub(crate) fn merge(shard: &ShardChange<'_>) -> Result<MergedTable, ShardConflic
                 ..ChangeIntent::default()
             },
             retired_columns: shard.retired_columns.to_vec(),
+            stale_column: None,
         },
     };
     merger.drop_columns();
     for column in &shard.change.after.columns {
         match merger.merge_column(column) {
-            Err(_) if shard.is_accepted => {}
+            Err(_) if shard.is_accepted => merger.merged.stale_column = Some(column.name.clone()),
             merged => merged?,
         }
     }
@@ -83,6 +89,17 @@ impl<'a> ShardMerger<'a> {
             .collect()
     }
 
+    /// Whether a shard that is still replicated has a column with this name.
+    fn is_replicated(&self, name: &str) -> bool {
+        self.holders(name).iter().any(|(who, _)| *who != FORMER_SHARD)
+    }
+
+    /// Whether another shard has a column that the target has already renamed. Any column that the shard lacks may hold its values.
+    fn has_pending_rename(&self) -> bool {
+        let mut columns = self.shard.others.iter().flat_map(|(_, other)| &other.columns);
+        columns.any(|column| self.shard.target.column(&column.name).is_none() && self.is_replicated(&column.name))
+    }
+
     fn position(&self, name: &str) -> Option<usize> {
         self.merged
             .definition
@@ -100,15 +117,20 @@ impl<'a> ShardMerger<'a> {
             .filter(|old| has_name(&change.intent.dropped_columns, &old.name))
         {
             let Some(at) = self.position(&old.name) else { continue };
-            let is_last = self.holders(&old.name).is_empty();
-            let table = &mut self.merged.definition;
-            if is_last {
-                self.merged.intent.dropped_columns.push(table.columns.remove(at).name);
+            if self.holders(&old.name).is_empty() && !self.has_pending_rename() {
+                let dropped = self.merged.definition.columns.remove(at);
+                self.merged.intent.dropped_columns.push(dropped.name);
             } else {
-                table.columns[at] = table.columns[at].omissible(table.server.family);
-                self.merged.retired_columns.push(old.name.clone());
+                self.retire(at);
             }
         }
+    }
+
+    /// Keeps a column of the target that this shard no longer writes.
+    fn retire(&mut self, at: usize) {
+        let table = &mut self.merged.definition;
+        table.columns[at] = table.columns[at].omissible(table.server.family);
+        self.merged.retired_columns.push(table.columns[at].name.clone());
     }
 
     fn merge_column(&mut self, column: &ColumnDefinition) -> Result<(), ShardConflict> {
@@ -119,13 +141,18 @@ impl<'a> ShardMerger<'a> {
         if let Some(old) = old.filter(|old| old.name != *name)
             && let Some(at) = self.position(&old.name)
         {
-            if self.position(name).is_some_and(|other| other != at) {
+            if self.position(name).is_none_or(|other| other == at) {
+                self.merged.intent.rename_column(&old.name, name);
+                self.merged
+                    .definition
+                    .rename_columns(&|own| is_same_name(own, &old.name).then(|| name.clone()), true);
+            } else if !self.is_replicated(name) || self.shard.change.after.column(&old.name).is_some() {
                 return Err(self.contradiction(name, &format!("renames {} to", quoted(&old.name))));
+            } else {
+                // Another shard has renamed the column, and a resynchronization has since restored the old name for this one.
+                self.retire(at);
+                self.merged.stale_column = Some(name.clone());
             }
-            self.merged.intent.rename_column(&old.name, name);
-            self.merged
-                .definition
-                .rename_columns(&|own| is_same_name(own, &old.name).then(|| name.clone()), true);
         }
         let holders = self.holders(name);
         let is_everywhere = holders.len() == self.shard.others.len();
@@ -135,6 +162,13 @@ impl<'a> ShardMerger<'a> {
             column.omissible(self.shard.target.server.family)
         };
         let Some(at) = self.position(name) else {
+            // Another shard has renamed the column.
+            if old == Some(column) {
+                return Ok(());
+            }
+            if self.is_replicated(name) {
+                return Err(self.contradiction(name, "defines the renamed"));
+            }
             self.merged.definition.columns.push(own);
             return Ok(());
         };
@@ -163,6 +197,7 @@ impl<'a> ShardMerger<'a> {
             {
                 return Err(self.contradiction(name, &format!("defines as `{declared}`")));
             }
+            None if was_retired => self.merged.stale_column = Some(name.clone()),
             _ => {}
         }
         if holders.iter().all(|(_, other)| accepts(column, other)) {

@@ -213,6 +213,18 @@ impl Transforms {
     }
 }
 
+/// Returns the masks of both. For a column in both, `preferred` applies, unless the other mask reveals nothing.
+pub(crate) fn combined_masks(mut preferred: BTreeMap<String, Mask>, others: BTreeMap<String, Mask>) -> BTreeMap<String, Mask> {
+    for (name, mask) in others {
+        match preferred.iter_mut().find(|(own, _)| is_same_name(own, &name)) {
+            Some((_, own)) if matches!(mask, Mask::Null | Mask::Value(_)) => *own = mask,
+            Some(_) => {}
+            None => drop(preferred.insert(name, mask)),
+        }
+    }
+    preferred
+}
+
 /// Returns the canonical bytes of a TIMESTAMP(6) for microseconds since the Unix epoch. It is never the zero date.
 pub(crate) fn timestamp_bytes(unix_us: u64) -> [u8; 7] {
     let seconds = u32::try_from(unix_us / 1_000_000).unwrap_or(u32::MAX).max(1);

@@ -4,11 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::schema::TableDefinition;
 use crate::core::schema::column::ColumnDefinition;
-use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, matching_check};
+use crate::core::schema::compare::{
+    DefinitionDifference, Discrepancy, Likeness, TablePart, column_likeness, differences, matching_check,
+};
 use crate::core::schema::data_type::DataType;
 use crate::core::schema::safety::{doubtful_columns, is_doubtful_check};
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
+use crate::core::table::compatibility::keep_wider_columns;
 use crate::core::table::mapping;
 use crate::core::table::schema::TableSchema;
 use crate::core::table::transform::ColumnRole;
@@ -69,6 +72,21 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         expected
             .notes
             .extend((!check.is_enforced).then(|| format!("CHECK ({}) is not enforced", check.expression)));
+    }
+    if table.keeps_history() || table.transforms().has_origin() {
+        let exact = expected.table.clone();
+        keep_wider_columns(&mut expected.table, actual, |name| Some(name.to_owned()));
+        // Other shards may not have the column yet.
+        for column in &mut expected.table.columns {
+            let omissible = column.omissible(target.server.family);
+            let is_omissible = |own| column_likeness(&omissible, own) == Likeness::Same;
+            if table.transforms().has_origin() && actual.column(&column.name).is_some_and(is_omissible) {
+                *column = omissible;
+            }
+        }
+        let wider = expected.table.columns.iter().filter(|column| !exact.columns.contains(column));
+        let note = |column: &ColumnDefinition| format!("column `{}` also accepts rows that the source table lacks", column.name);
+        expected.notes.extend(wider.map(note));
     }
     for difference in differences(&expected.table, actual) {
         let list = if is_harmless(&difference, table) {

@@ -4,6 +4,8 @@
 //! The rules are applied by preflight, by `mysql::source::tables` when a job starts or resumes, and by
 //! `mysql::stages::source_flow` after a schema change. This module changes nothing.
 
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::scope::online_tool::is_helper_table;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
@@ -61,6 +63,21 @@ pub(crate) fn unsupported_reason(
         }
         Some(_) | None => None,
     }
+}
+
+/// Adapts a result of `unsupported` to a foreign key that the source had at the job's position. Changing that key now does not help,
+/// unless the job also leaves the position.
+pub(crate) fn in_backlog(error: Error) -> Error {
+    if !matches!(error, Error::Unsuitable { .. }) {
+        return error;
+    }
+    let fault = error.fault();
+    Error::refused(Fault {
+        code: ErrorCode::SourceTable,
+        fix: (fault.fix)
+            .map(|fix| format!("{fix}. After a change on the source, run `peer resync JOB`, which skips the backlog")),
+        ..fault
+    })
 }
 
 fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {

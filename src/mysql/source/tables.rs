@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
@@ -211,8 +212,11 @@ pub(crate) async fn resolved(session: &mut Session, spec: &JobSpec) -> Result<Ve
 /// Returns the first fault as an error. Preflight has already reported all faults, so one occurs here only if the source has
 /// changed since then.
 pub(crate) fn first(faults: Faults) -> Error {
-    let fault = faults.0.into_iter().next();
-    Error::unsuitable(fault.expect("as an error it is never empty"))
+    let fault = faults.0.into_iter().next().expect("as an error it is never empty");
+    match fault.code {
+        ErrorCode::InvalidTransform => Error::refused(fault),
+        _ => Error::unsuitable(fault),
+    }
 }
 
 /// Default collations by schema.

@@ -13,7 +13,6 @@ use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::watch;
 
 use crate::core::copy::table_copy::CopyTable;
-use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, Task, address};
 use crate::core::job::status::{PreparedWait, SourcePhase};
 use crate::core::resync::held_chunks::{HeldChunks, ResyncAction};
@@ -132,7 +131,7 @@ struct InterleaveStage {
     found: Option<ScopeLookup>,
     /// Whether the change of scope has already been postponed once to let the stream catch up.
     was_postponed: bool,
-    /// The transactions that are sent with the old masks, before a change of scope that removes some.
+    /// The transactions that are sent with the former masks, before the change of scope that ends them.
     masked_backlog: Option<TransactionSet>,
     /// The prepared transactions as last reported to the sink.
     reported_wait: Option<PreparedWait>,
@@ -158,18 +157,6 @@ impl InterleaveStage {
                         && !self.holds_stream()
                         && let Some(mut event) = self.pending.pop_front()
                     {
-                        if self.masked_backlog.is_some() && Box::pin(self.violates_old_masks(&event)).await {
-                            // The update may be the answer to this statement, so it must come first.
-                            self.pending.push_front(event);
-                            if let Some(beginning) = self.args.interleaver.take_beginning() {
-                                self.pending.push_front(beginning);
-                            }
-                            self.masked_backlog = None;
-                            self.awaits_lookup = true;
-                            self.end_with_scope(&mut items).await?;
-                            self.emit(&mut items).await?;
-                            break;
-                        }
                         self.inspect(&mut event).await?;
                         self.args.interleaver.push(event, &mut items).await?;
                         if let Some(part) = self.args.interleaver.take_looped_back() {
@@ -267,26 +254,15 @@ impl InterleaveStage {
         let Some(Item::Ddl(ddl)) = items.last_mut() else {
             return Ok(());
         };
-        Box::pin(self.resolver().resolve(ddl)).await?;
-        self.end();
-        Ok(())
-    }
-
-    fn resolver(&self) -> DdlResolver<'_> {
-        DdlResolver {
+        let resolver = DdlResolver {
             spec: &self.args.spec,
             tables: &self.args.tables,
             catalog: &self.args.catalog,
             source_uuid: &self.args.source_uuid,
-        }
-    }
-
-    /// Whether the event is a schema change that the stream's masks do not allow. Any other error recurs when the event is merged.
-    async fn violates_old_masks(&mut self, event: &ReaderEvent) -> bool {
-        let ReaderEvent::Ddl(ddl) = event else { return false };
-        let resolver = self.resolver();
-        let resolved = resolver.resolve(&mut ddl.clone()).await;
-        resolved.is_err_and(|error| matches!(error.code(), ErrorCode::InvalidTransform | ErrorCode::MaskAtRisk))
+        };
+        Box::pin(resolver.resolve(ddl)).await?;
+        self.end();
+        Ok(())
     }
 
     /// Starts a scope lookup if the job's table selection has changed. A new stream waits for the lookup first, because the old
@@ -304,12 +280,13 @@ impl InterleaveStage {
         let next = next_scope.borrow_and_update().clone();
         (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
         if let Some(next) = next.filter(|next| **next != scope) {
+            let next = scope.step_towards(&next);
             let is_copied_again = |table: &TableSchema| scope.effect(&next, &table.name) == Some(ScopeEffect::CopiedAgain);
             self.awaits_lookup = is_beginning || tables.iter().any(is_copied_again);
             let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
             let lookup = ScopeLookup::begin(
                 spec.clone(),
-                *next,
+                next,
                 tables.to_vec(),
                 source_uuid.clone(),
                 interleaver.processed().gtids().clone(),
@@ -340,9 +317,6 @@ impl InterleaveStage {
             self.follow_scope(false);
             return Ok(());
         }
-        if self.masked_backlog.is_some() {
-            found.allow_unmasking();
-        }
         if !self.was_postponed
             && let Some(ahead) = found.required_position().await?
         {
@@ -361,10 +335,14 @@ impl InterleaveStage {
 
     fn may_change_scope(&self) -> bool {
         let processed = self.args.interleaver.processed().gtids();
+        // The rows of a prepared transaction are sent when it commits.
+        let is_sent = |backlog: &TransactionSet| {
+            backlog.is_subset_of(processed) && backlog.subtract(&self.args.interleaver.waiting()) == *backlog
+        };
         self.args.interleaver.is_at_boundary()
             && !self.holds_stream()
             && self.args.unfinished.is_subset_of(processed)
-            && self.masked_backlog.iter().all(|backlog| backlog.is_subset_of(processed))
+            && self.masked_backlog.iter().all(is_sent)
     }
 
     fn end(&mut self) {

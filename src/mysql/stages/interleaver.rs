@@ -223,12 +223,6 @@ impl Interleaver {
         self.txn.is_none()
     }
 
-    /// Takes back the beginning of a transaction that has had no other event, and returns it.
-    pub fn take_beginning(&mut self) -> Option<ReaderEvent> {
-        let OpenTxn { gtid, commit_us, .. } = self.txn.take_if(|txn| !txn.is_begun && txn.pending.is_empty())?;
-        Some(ReaderEvent::Begin { gtid, commit_us })
-    }
-
     /// Takes one event of the stream, and appends the resulting items.
     ///
     /// # Errors

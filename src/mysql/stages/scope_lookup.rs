@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::core::ddl::mask_guard;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::job::spec::JobSpec;
 use crate::core::schema::compare::is_unchanged;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
@@ -50,8 +52,6 @@ pub struct ScopeLookup {
     /// The tables of the job as the target has them.
     known: Vec<TableSchema>,
     concerned: AffectedTables,
-    /// Whether the stream has passed everything that the source wrote before the update.
-    may_unmask: bool,
     made_at: Instant,
 }
 
@@ -80,7 +80,6 @@ impl ScopeLookup {
             spec: spec.with_scope(&next),
             known,
             concerned: AffectedTables::default(),
-            may_unmask: false,
             made_at: Instant::now(),
         };
         lookup.find_tables().await?;
@@ -100,12 +99,15 @@ impl ScopeLookup {
     pub async fn required_position(&mut self) -> Result<Option<TransactionSet>, Error> {
         let scope = self.spec.scope();
         let [old, new] = [&self.before, &scope].map(JobScope::selector);
-        let has_masks = self.known.iter().any(|table| !table.transforms().mask.is_empty());
+        // The stream must not continue without a new mask.
+        if scope.selection().former != self.before.selection().former {
+            return Ok(None);
+        }
         let mapping = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.mapping());
         let is_ahead = |name: &TableName| {
             self.before.effect(&scope, name) == Some(ScopeEffect::CopiedAgain)
                 // The stream must not reach the table under a rule that may have stopped it.
-                && (!has_masks || mapping(&old, name) == mapping(&new, name))
+                && (!self.before.has_masks() || mapping(&old, name) == mapping(&new, name))
                 && self.known.iter().all(|table| table.name != *name)
         };
         let AffectedTables { copied, leaving } = &self.concerned;
@@ -115,22 +117,12 @@ impl ScopeLookup {
         Ok(Some(positions::executed(&mut self.session, self.form).await?))
     }
 
-    /// Returns the transactions that must still be sent with the old masks; `None` unless the change only removes or renames masks.
-    /// A resynchronization does not wait for them, so that it always ends a stop.
+    /// Returns the transactions that must still be sent with the former masks; `None` unless the change ends those masks.
     pub async fn masked_backlog(&mut self) -> Result<Option<TransactionSet>, Error> {
-        let next = self.spec.scope();
-        let is_postponed = self.concerned.leaving.is_empty()
-            && self.before.resyncs() == next.resyncs()
-            && mask_guard::only_removes_masks(&self.known, &next.selector());
-        if !is_postponed {
+        if !self.before.ends_former_masks(&self.spec.scope()) {
             return Ok(None);
         }
         Ok(Some(positions::executed(&mut self.session, self.form).await?))
-    }
-
-    /// Records that the stream has sent the `masked_backlog`.
-    pub fn allow_unmasking(&mut self) {
-        self.may_unmask = true;
     }
 
     /// Returns the scope change as of `processed`. Nothing may be merged meanwhile, or a statement that alters one of the tables
@@ -147,12 +139,17 @@ impl ScopeLookup {
         let backlog = missing.transactions().unwrap_or(1);
         for name in self.concerned.copied.clone() {
             let present = read.tables.iter().find(|table| table.name == name);
-            if backlog > 0 && present.is_some_and(|present| self.follows_schema_change(present)) {
+            if self.keeps_mapping(&name, present) {
                 continue;
             }
             let (table, since) = match (self.logged_definition(&name, present, position, backlog).await?, present) {
                 (Some(logged), _) => (logged, TransactionSet::default()),
-                (None, Some(present)) => (present.clone(), read.executed.clone()),
+                (None, Some(present)) => {
+                    if backlog > 0 {
+                        self.require_skippable(&name)?;
+                    }
+                    (present.clone(), read.executed.clone())
+                }
                 (None, None) => continue,
             };
             copied.push(Replacement {
@@ -181,27 +178,48 @@ impl ScopeLookup {
         Ok(change)
     }
 
-    /// Whether the table is affected only by masks that follow a statement in the backlog.
-    fn follows_schema_change(&self, present: &TableSchema) -> bool {
-        let next = self.spec.scope();
-        let requested = JobScope::new(
-            self.before.tables().to_vec(),
-            self.before.selection().clone(),
-            next.resyncs().clone(),
-        );
-        let known = self.known.iter().find(|table| table.name == present.name);
-        self.before.effect(&requested, &present.name) == Some(ScopeEffect::Stays)
-            && present
-                .cascades
-                .iter()
-                .all(|cascade| !self.concerned.copied.contains(&cascade.parent))
-            && known
-                .is_some_and(|known| mask_guard::follows_schema_change(known, present, &self.before.selector(), &next.selector()))
+    /// Returns a known table, unless an operator has asked to resynchronize it.
+    fn known_without_request(&self, name: &TableName) -> Option<&TableSchema> {
+        let known = self.known.iter().find(|table| table.name == *name);
+        known.filter(|_| !self.before.is_older(&self.spec.scope(), name))
+    }
+
+    /// Returns a known table under the new rules; `None` if they do not fit it, or if a new mask may miss its column.
+    fn remapped(&self, known: &TableSchema, present: Option<&TableSchema>) -> Option<TableSchema> {
+        let new = with_map(known.clone(), &self.spec.scope().selector(), &[]).ok()?;
+        present
+            .is_none_or(|present| !mask_guard::may_be_masked_later(&new, present))
+            .then_some(new)
+    }
+
+    /// Whether a table needs no resynchronization, because its new rule gives its definition the same mapping.
+    fn keeps_mapping(&self, name: &TableName, present: Option<&TableSchema>) -> bool {
+        self.known_without_request(name).is_some_and(|known| {
+            self.remapped(known, present).is_some_and(|new| new.map == known.map)
+                && (known.cascades.iter()).all(|cascade| !self.concerned.copied.contains(&cascade.parent))
+        })
+    }
+
+    /// Fails if skipping a table's backlog would omit rows that the target should keep, and no operator has asked for that.
+    fn require_skippable(&self, name: &TableName) -> Result<(), Error> {
+        if !self.known_without_request(name).is_some_and(TableSchema::keeps_history) {
+            return Ok(());
+        }
+        Err(Error::refused(Fault::new(
+            ErrorCode::IncompatibleUpdate,
+            format!("table {name}"),
+            "that the update needs the source's current definition of the table, and so would skip the table's backlog",
+            "no gap, because the target keeps the rows that are inserted and deleted in the backlog",
+            format!(
+                "to skip the backlog, run `peer resync JOB --table {name} --yes`. If the job can continue with the old rule, you can \
+                 instead run `peer revert` and `peer restart JOB`, and repeat the update when the job has caught up"
+            ),
+        )))
     }
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current
     /// definition must be used instead. That happens if the table is new to the job, if the new rules need columns that were
-    /// added later, if they would unmask the backlog, or if the table was altered with binary logging off.
+    /// added later, or if the table was altered with binary logging off.
     async fn logged_definition(
         &mut self,
         name: &TableName,
@@ -209,11 +227,8 @@ impl ScopeLookup {
         position: &BinlogPosition,
         backlog: u64,
     ) -> Result<Option<TableSchema>, Error> {
-        let remapped = |old: &TableSchema| {
-            let new = with_map(old.clone(), &self.spec.scope().selector(), &[]).ok()?;
-            (self.may_unmask || mask_guard::check_remapped(old, &new).is_ok()).then_some(new)
-        };
-        let Some(mut known) = self.known.iter().find(|table| table.name == *name).and_then(remapped) else {
+        let known = self.known.iter().find(|table| table.name == *name);
+        let Some(mut known) = known.and_then(|known| self.remapped(known, present)) else {
             return Ok(None);
         };
         credentials::record_mask_keys(&self.spec.source.endpoint, slice::from_mut(&mut known))?;
@@ -236,7 +251,16 @@ impl ScopeLookup {
     async fn find_tables(&mut self) -> Result<Definitions, Error> {
         let chosen = tables::chosen(&mut self.session, &self.spec).await?.map_err(tables::first)?;
         let found: Vec<TableName> = chosen.into_iter().map(|chosen| chosen.name).collect();
-        let concerned = AffectedTables::new(&self.before, &self.spec.scope(), &self.known, &found);
+        let next = self.spec.scope();
+        let mut concerned = AffectedTables::new(&self.before, &next, &self.known, &found);
+        if self.before.has_masks() || next.has_masks() {
+            // The update cannot wait for the stream to reach a new table, so the stream applies the new rule when it gets there.
+            concerned.copied.retain(|name| {
+                self.known.iter().any(|table| table.name == *name)
+                    || self.before.effect(&next, name) == Some(ScopeEffect::Comes)
+                    || self.before.is_older(&next, name)
+            });
+        }
         let which = TableSubset::Some(&concerned.copied);
         let read = self.reader.read(&mut self.session, &self.spec, which).await?;
         if concerned != self.concerned {

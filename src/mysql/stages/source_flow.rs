@@ -309,7 +309,9 @@ impl SourceStages<'_> {
             return std::future::pending().await;
         };
         let unaffected: Vec<TableSchema> = start.tables.iter().filter(is_unaffected).cloned().collect();
-        tables::check_cascades(&mut session, &updated, &unaffected).await?;
+        tables::check_cascades(&mut session, &updated, &unaffected)
+            .await
+            .map_err(cascades::in_backlog)?;
         source_start::check_circular(&mut session, &updated, &unaffected, &start.target_uuid, &*self.guard).await?;
         drop(unaffected);
         self.watches.tables_read.send_replace(None);
@@ -397,7 +399,7 @@ impl SourceStages<'_> {
         let unlogged = changed.iter().filter(|table| table.has_unlogged_cascades());
         let errors = cascades::unsupported(unlogged, &start.tables, |name| wanted.choice(name).is_some());
         if let Some(error) = errors.into_iter().next() {
-            return Err(error.into());
+            return Err(cascades::in_backlog(error).into());
         }
         changed.retain(|table| {
             before

@@ -122,6 +122,7 @@ fn next_version() -> SubmitView {
         seen_by: 2,
         peers: 3,
         adopted_epoch: None,
+        needs_restart: false,
         reverse: None,
         warnings: Vec::new(),
     }

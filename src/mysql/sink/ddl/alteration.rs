@@ -27,8 +27,9 @@ use crate::core::stable_hash::hex256;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
+use crate::core::table::compatibility::keep_wider_columns;
 use crate::core::table::mapping::TableMap;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::shards::{self, ShardChange};
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
@@ -296,6 +297,10 @@ fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSch
         target: at.server,
         is_by_tool,
         has_all_rows,
+        may_keep_wider_columns: before.keeps_history()
+            || before.is_merged()
+            || before.transforms().has_origin()
+            || before.state.was_shared,
         plain_columns: &after.plain_columns(),
         omitted_columns: &after.omitted_columns(),
     };
@@ -359,13 +364,13 @@ async fn other_shards(
     let shard = |other: &SharedTableWriter| (other.who.clone(), at.target_definition(&other.table));
     let mut shards: Vec<_> = others.iter().map(shard).collect();
     // The rows of a shard that has left its job keep their columns and their values.
-    let is_kept = |old: &Column| after.columns.contains(old);
-    if !table.columns.iter().all(is_kept) && shared::has_former_shards(session, table, &others).await? {
+    if shared::has_former_shards(session, table, &others).await? {
         let mut former = at.target_definition(after);
         let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
+        former.checks.clone_from(&current.checks);
         former.columns.retain(|column| current.column(&column.name).is_none());
         former.columns.extend(current.columns);
-        shards.push(("a shard that has left its job".into(), former));
+        shards.push((shards::FORMER_SHARD.into(), former));
     }
     Ok(shards)
 }
@@ -462,10 +467,21 @@ impl TargetChange {
                 ..source.clone()
             },
         };
+        if before.keeps_history() {
+            // Deleted rows miss the updates that make the source's rows fit a narrower column.
+            let old_name = |name: &str| {
+                let mut columns = change.before.columns.iter();
+                columns
+                    .find(|old| change.intent.supplies(&old.name, name))
+                    .map(|old| old.name.clone())
+            };
+            keep_wider_columns(&mut change.after, &change.current, old_name);
+            keep_wider_columns(&mut change.before, &change.current, |name| Some(name.to_owned()));
+        }
         if !others.is_empty() {
             let is_filled = |column: &&ColumnDefinition| is_volatile(column) && change.current.column(&column.name).is_some();
             let filled = change.new_columns().find(is_filled);
-            change.shard_doubt = filled.map(|column| format!("another shard has filled column `{}`", column.name));
+            let filled = filled.map(|column| column.name.clone());
             let shard = ShardChange {
                 target: &change.current,
                 change: change.model(),
@@ -478,6 +494,8 @@ impl TargetChange {
                 statement: at.ddl.excerpt(),
                 reason: format!("table {} {}", before.name, contradiction.reason).into(),
             })?;
+            let stale = filled.or(merged.stale_column);
+            change.shard_doubt = stale.map(|column| format!("column `{column}` may not have this shard's values"));
             after.state.retired_columns = merged.retired_columns;
             change.before = change.current.clone();
             change.after = merged.definition;

@@ -109,7 +109,7 @@ async fn check_table(
         return data_loss_warning(session, name, check, consequence).await;
     }
     if existing == Some(ExistingTable::Sync) {
-        let consequence = "the table will be made equal to the source, which deletes the rows that the source lacks";
+        let consequence = "the table will be made equal to the source, which deletes the rows that the source lacks, unless the job keeps deleted rows";
         return data_loss_warning(session, name, check, consequence).await;
     }
     let away = rename_to_backup(name);
@@ -140,7 +140,8 @@ async fn check_table(
                 "existing rows",
                 "a table that is empty or does not exist, because the table is about to be copied",
                 format!(
-                    "{away}; -- or empty it with TRUNCATE TABLE. If it is a backup of the source table, set existing_table = \"sync\""
+                    "{away}; -- or empty it with TRUNCATE TABLE. If it is a backup or an archive of the source table, set \
+                     existing_table = \"sync\" instead"
                 ),
             ));
         }

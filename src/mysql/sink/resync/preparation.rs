@@ -63,6 +63,8 @@ pub(crate) async fn prepare(
     let given = known.map(|known| create::translated(&known.live_target_definition(), server));
     let all_given: Vec<_> = given.iter().chain([&wanted]).collect();
     let ownership = TableOwnership::new(table, writers, &current, &all_given);
+    let shard = |other: &SharedTableWriter| create::translated(&other.table.live_target_definition(), server);
+    let shards: Vec<_> = others.iter().map(shard).collect();
     // Another writer of the same rows may have added the column for the source.
     let part = known.map(|known| filter_sql(&known.owned_part(None))).transpose()?;
     let own_rows = match (writers, &ownership.rows) {
@@ -72,7 +74,9 @@ pub(crate) async fn prepare(
         _ => None,
     };
     if let (Some(given), Some(own_rows), false) = (&given, own_rows, was_staged) {
-        let is_claimed = |own: &&ColumnDefinition| wanted.column(&own.name).is_some() && given.column(&own.name).is_none();
+        let is_claimed = |own: &&ColumnDefinition| {
+            wanted.column(&own.name).is_some() && shards.iter().chain([given]).all(|table| table.column(&own.name).is_none())
+        };
         for column in current.columns.iter().filter(is_claimed) {
             require_no_values(session, &name, own_rows, column).await?;
         }
@@ -87,8 +91,6 @@ pub(crate) async fn prepare(
     }
     let may_replace = ownership.is_sole_writer() && ownership.has_all_columns();
 
-    let shard = |other: &SharedTableWriter| create::translated(&other.table.live_target_definition(), server);
-    let shards: Vec<_> = others.iter().map(shard).collect();
     let (before, mut after) = alignment(given.as_ref(), &wanted, &current, &ownership, &shards);
     let lacks_indexes = defer_unique_keys(&mut after, &current);
     let has_same_key = key_difference(&on_target, &current).is_none() && has_same_order(&on_target, &after);
