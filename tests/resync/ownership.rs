@@ -19,8 +19,9 @@ fn unsafe_change_keeps_truncated_rows_and_target_only_columns_and_indexes() {
     cluster.await_rows(servers().target, "1a,2b,3c");
     cluster.on_target(&["UPDATE {}.t SET note = id", "UPDATE {}.t SET v = 'stale' WHERE id = 3"]);
     alter_online(&cluster, 0, "ADD UNIQUE (v(5))");
-    let status = cluster.await_progress("the unique key is built", |status| {
-        status["caught_up"] == true && unique_keys(&cluster) == 2
+    cluster.await_progress("the unique key is built", |_| unique_keys(&cluster) == 2);
+    let status = cluster.await_progress("the resynchronization has ended", |status| {
+        status["caught_up"] == true && status["copy"]["tables_detail"][0]["resync"].is_object()
     });
     assert_eq!(counts(&status, "t"), [1, 0, 2]);
     cluster.await_rows(servers().target, "1a,2b,3c");
