@@ -86,6 +86,9 @@ impl Comparison<'_> {
                 self.describe(format!("its own column or index is gone: {own:?}")),
             ));
         }
+        if self.topology.keeps_history(self.table) {
+            expected.iter_mut().for_each(|line| allow_longer(line, &actual));
+        }
         let is_decidable = |[_, name, _]: &[String; 3]| !self.model.undecidable_columns.contains(name);
         actual.retain(|line| is_decidable(line) && !ADDED.contains(&line[1].as_str()));
         self.require_equal(
@@ -213,5 +216,22 @@ impl Comparison<'_> {
 
     fn session(&mut self, site: Site) -> &mut Session {
         self.sessions.get_mut(&site).unwrap()
+    }
+}
+
+/// Lets a VARCHAR column keep a greater length than it has on the source.
+fn allow_longer(expected: &mut [String; 3], actual: &[[String; 3]]) {
+    let length = |[_, _, description]: &[String; 3]| {
+        let (length, nullability) = description.strip_prefix("varchar ")?.split_once(' ')?;
+        Some((length.parse::<u32>().ok()?, nullability.to_owned()))
+    };
+    let Some(found) = actual.iter().find(|found| found[..2] == expected[..2]) else {
+        return;
+    };
+    if length(found)
+        .zip(length(expected))
+        .is_some_and(|(found, wanted)| found.0 > wanted.0 && found.1 == wanted.1)
+    {
+        expected.clone_from(found);
     }
 }

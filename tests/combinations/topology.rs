@@ -177,6 +177,11 @@ impl Topology {
         self.is_transformed && self.columns(table).is_none()
     }
 
+    /// Whether the target keeps deleted rows, and so does not narrow its columns.
+    pub fn keeps_history(&self, table: Table) -> bool {
+        self.skips_deletes() || self.marks_deletes(table)
+    }
+
     /// Whether a delete sets `deleted_at`. The key of `Names` changes, which such a table cannot follow.
     pub fn marks_deletes(&self, table: Table) -> bool {
         self.is_transformed && self.kind == Kind::Filtered && table != Table::Names
