@@ -287,6 +287,23 @@ impl<'a> RowEncoder<'a> {
     }
 }
 
+/// Whether `RowEncoder` keeps every bit of these values. It drops the high bytes of a number that comes from a wider column.
+pub(crate) fn is_lossless(table: &TableSchema, values: &[Value]) -> bool {
+    table.columns.iter().zip(values).all(|(column, value)| {
+        let number = match value {
+            Value::Int(number) => i128::from(*number),
+            Value::UInt(number) => i128::from(*number),
+            _ => return true,
+        };
+        let high_bits = |sign_bits: u8| number >> (8 * fixed_bytes(&column.kind) - sign_bits);
+        match column.kind {
+            ColumnKind::Int { unsigned: false, .. } => matches!(high_bits(1), 0 | -1),
+            ColumnKind::Int { .. } | ColumnKind::Enum { .. } | ColumnKind::Set { .. } => high_bits(0) == 0,
+            _ => true,
+        }
+    })
+}
+
 /// Encodes a key. `values` holds only the key columns, in key order.
 ///
 /// # Errors

@@ -619,3 +619,32 @@ fn p1_p13_new_mask_applies_at_once_and_keeps_the_backlog_of_new_tables() {
         assert!(!target_has_seen_marker(&cluster));
     }
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn new_hash_applies_to_a_column_that_the_backlog_adds_or_renames() {
+    let create =
+        ["added", "renamed"].map(|table| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, e VARCHAR(20), x INT)"));
+    let rule = "[[tables]]\nschema = \"{}\"\n";
+    let mut cluster = cluster_with("newhash", &[&create[0], &create[1]], rule);
+    set_key(&cluster, "one", KEY, "mask");
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[
+        "ALTER TABLE {}.added ADD p VARCHAR(20)",
+        &format!("INSERT INTO {{}}.added VALUES (1, 'e', 1, '{MARKER}')"),
+        &format!("INSERT INTO {{}}.renamed VALUES (1, '{MARKER}', 1)"),
+        "ALTER TABLE {}.renamed RENAME COLUMN e TO p",
+        "ALTER TABLE {}.renamed ADD e INT",
+    ]);
+    update_rules(
+        &mut cluster,
+        &format!("{rule}mask = {{ p = {{ hash = {{ secret = \"pii\" }} }} }}\n"),
+    );
+    cluster.job_command("resume");
+    let both = "SELECT LENGTH(p) FROM {}.added JOIN {}.renamed USING (p)";
+    await_target(&cluster, both, &["64"]);
+    assert_equal(&cluster);
+    assert!(!target_has_seen_marker(&cluster));
+}

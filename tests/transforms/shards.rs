@@ -223,6 +223,24 @@ fn p15_shard_keeps_its_values_in_a_column_that_another_shard_has_renamed() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p14_shard_is_resynchronized_if_it_does_not_follow_a_rename() {
+    let cluster = cluster_with("diverge", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 3, 2);
+    cluster.on_source(&["UPDATE {}.o_1 SET v = id", "UPDATE {}.o_2 SET v = -id"]);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.o_0 RENAME COLUMN v TO w",
+        "ALTER TABLE {}.o_1 RENAME COLUMN v TO z",
+    ]);
+    await_target(&cluster, "SELECT z FROM {}.o WHERE shard = 'o_1'", &["1", "2"]);
+    cluster.on_source(&["ALTER TABLE {}.o_2 DROP v, ADD w INT NOT NULL DEFAULT 0"]);
+    cluster.await_state("paused");
+    cluster.job_command("resume");
+    await_target(&cluster, "SELECT w FROM {}.o WHERE shard = 'o_2'", &["0", "0"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn rolling_change_continues_after_a_resync_has_added_the_column() {
     let cluster = cluster_with("midroll", &[], &format!("{MERGED}{ORIGIN}"));
     create_shards(&cluster, 2, 2);

@@ -200,7 +200,7 @@ fn p14_p15_deleted_rows_keep_their_values_when_the_source_narrows_a_column() {
             "ALTER TABLE {}.t ADD x TEXT, ADD y VARCHAR(2000) CHARSET utf8mb4",
             "UPDATE {}.t SET x = 'x'",
             "ALTER TABLE {}.t MODIFY x VARCHAR(9) DEFAULT 'x', MODIFY y VARCHAR(9) CHARSET utf8mb4",
-            "ALTER TABLE {}.t ADD KEY (y)",
+            "ALTER TABLE {}.t ADD KEY (y), ADD KEY (short)",
         ]);
         if rule == SOFT {
             cluster.on_source(&["ALTER TABLE {}.t ADD CHECK (k < 200)"]);
@@ -257,4 +257,23 @@ fn p14_archive_continues_after_a_cascade_was_added_and_removed() {
     cluster.on_source(&["ALTER TABLE {}.t DROP FOREIGN KEY up"]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     await_target(&cluster, ROWS, &["1 1 deleted", "2 2 live"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn verify_finds_a_number_that_only_the_wider_column_can_hold() {
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, n BIGINT, u BIGINT UNSIGNED)",
+        "INSERT INTO {}.t VALUES (1, 1, 1), (2, -1, 1), (3, 1, 1), (4, -2147483648, 255), (5, 2147483647, 0)",
+    ];
+    let cluster = cluster_with("wrapped", &setup, SOFT);
+    cluster.start_job();
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY n INT, MODIFY u TINYINT UNSIGNED"]);
+    assert_equal(&cluster);
+    cluster.on_target(&[
+        "UPDATE {}.t SET n = n + POW(2, 32) WHERE id < 3",
+        "UPDATE {}.t SET u = 257 WHERE id = 3",
+    ]);
+    let (differences, _) = verify(&cluster, &[]);
+    assert_eq!(differences, ["t id=1 different", "t id=2 different", "t id=3 different"]);
 }

@@ -106,11 +106,19 @@ pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], b
     Ok(())
 }
 
-/// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`.
-pub(crate) fn may_be_masked_later(logged: &TableSchema, present: &TableSchema) -> bool {
+/// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`. `known` is
+/// `logged` under the rules before the update.
+pub(crate) fn may_be_masked_later(known: &TableSchema, logged: &TableSchema, present: &TableSchema) -> bool {
     let lacks = |table: &TableSchema, name: &str| table.definition.column(name).is_none();
-    present.transforms().mask.keys().any(|name| lacks(logged, name))
-        && clear_columns(logged).any(|column| lacks(present, &column.name))
+    let masked = || present.transforms().mask.keys();
+    masked().any(|name| lacks(logged, name)) && clear_columns(logged).any(|column| lacks(present, &column.name))
+        || masked().any(|name| known.transforms().mask_of(name).is_none()) && !has_same_order(logged, &present.definition)
+}
+
+/// Whether the columns that both definitions have are in the same order. If not, names may have moved to other columns.
+fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
+    let position = |column: &Column| other.columns.iter().position(|own| is_same_name(&own.name, &column.name));
+    table.columns.iter().filter_map(position).is_sorted()
 }
 
 /// Checks that a new mapping of the same definition sends no column that was masked.
@@ -127,8 +135,7 @@ pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Resul
 /// # Errors
 /// The columns have another order, so they may have exchanged their names.
 pub(crate) fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Fault> {
-    let position = |column: &Column| live.columns.iter().position(|own| is_same_name(&own.name, &column.name));
-    if table.columns.iter().filter_map(position).is_sorted() {
+    if has_same_order(table, live) {
         return Ok(());
     }
     Err(Fault::new(

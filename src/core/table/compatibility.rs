@@ -54,6 +54,9 @@ pub(crate) fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     }
 }
 
+/// The longest column that InnoDB can index in every row format.
+const INDEXED_BYTES_MAX: u64 = 767;
+
 /// Gives the columns of `table` the larger types that they have in `current`, and, outside the key, its nullability. `current_name`
 /// returns a column's name there.
 pub(crate) fn keep_wider_columns(
@@ -75,8 +78,9 @@ pub(crate) fn keep_wider_columns(
         };
         let [found, wanted] = [own, column].map(Column::from);
         // A longer string may not fit an index, and a TEXT or BLOB cannot have a literal default.
+        let is_short = matches!(found.kind, ColumnKind::Char { bytes_max } | ColumnKind::VarChar { bytes_max } if u64::from(bytes_max) <= INDEXED_BYTES_MAX);
         let is_allowed = own.data_type.is_blob() == column.data_type.is_blob()
-            && !(own.data_type.has_charset() && has_name(&newly_indexed, &column.name));
+            && (is_short || !own.data_type.has_charset() || !has_name(&newly_indexed, &column.name));
         if is_allowed && found.kind != wanted.kind && can_store(&found.kind, &wanted.kind) && found.charset == wanted.charset {
             column.data_type = own.data_type.clone();
         }

@@ -12,16 +12,23 @@ use crate::core::sql::name::{has_name, is_same_name, quoted};
 use crate::core::table::compatibility::can_store;
 use crate::core::table::schema::Column;
 
-/// Describes the entry of `ShardChange::others` that stands for the rows of former shards. It has every column of the target.
-pub(crate) const FORMER_SHARD: &str = "a shard that has left its job";
+/// Another source table of the merged table.
+pub(crate) struct OtherShard {
+    /// The shard's description for messages.
+    pub who: String,
+    pub definition: TableDefinition,
+    /// The shard's `TableState::retired_columns`.
+    pub retired_columns: Vec<String>,
+    /// Whether the entry stands for the rows of shards that have left their jobs. It then has every column of the target.
+    pub is_former: bool,
+}
 
 /// A schema change on one shard. All definitions are translated for the target, and use its names.
 pub(crate) struct ShardChange<'a> {
     /// The merged table as it is now.
     pub target: &'a TableDefinition,
     pub change: TableChange<'a>,
-    /// The other shards, each with its description for messages.
-    pub others: &'a [(String, TableDefinition)],
+    pub others: &'a [OtherShard],
     /// This shard's `TableState::retired_columns`.
     pub retired_columns: &'a [String],
     /// Whether an operator has accepted contradictions between the shards. If so, the target keeps its current definition of each
@@ -75,6 +82,26 @@ pub(crate) fn merge(shard: &ShardChange<'_>) -> Result<MergedTable, ShardConflic
     Ok(merger.finish())
 }
 
+/// Pairs each column of a shard that the target lacks, because another shard has renamed it, with its name on the target. This
+/// relies on the order: a renamed column keeps its position, and the target adds columns at the end. The name is `None` if a retired
+/// column makes the order ambiguous.
+fn pending_renames<'a>(
+    shard: &'a TableDefinition,
+    retired: &[String],
+    target: &'a TableDefinition,
+) -> Vec<(&'a str, Option<&'a str>)> {
+    let mut renamed = unmatched_columns(target, shard)
+        .take_while(|name| !has_name(retired, name))
+        .fuse();
+    unmatched_columns(shard, target).map(|name| (name, renamed.next())).collect()
+}
+
+/// Returns the names of the columns of `table` that `other` lacks.
+fn unmatched_columns<'a>(table: &'a TableDefinition, other: &'a TableDefinition) -> impl Iterator<Item = &'a str> {
+    let names = table.columns.iter().map(|column| column.name.as_str());
+    names.filter(|name| other.column(name).is_none())
+}
+
 struct ShardMerger<'a> {
     shard: &'a ShardChange<'a>,
     merged: MergedTable,
@@ -85,19 +112,44 @@ impl<'a> ShardMerger<'a> {
     fn holders(&self, name: &str) -> Vec<(&'a str, &'a ColumnDefinition)> {
         let others = self.shard.others.iter();
         others
-            .filter_map(|(who, other)| Some((who.as_str(), other.column(name)?)))
+            .filter_map(|other| Some((other.who.as_str(), other.definition.column(name)?)))
             .collect()
     }
 
     /// Whether a shard that is still replicated has a column with this name.
     fn is_replicated(&self, name: &str) -> bool {
-        self.holders(name).iter().any(|(who, _)| *who != FORMER_SHARD)
+        (self.shard.others.iter()).any(|other| !other.is_former && other.definition.column(name).is_some())
     }
 
     /// Whether another shard has a column that the target has already renamed. Any column that the shard lacks may hold its values.
     fn has_pending_rename(&self) -> bool {
-        let mut columns = self.shard.others.iter().flat_map(|(_, other)| &other.columns);
-        columns.any(|column| self.shard.target.column(&column.name).is_none() && self.is_replicated(&column.name))
+        let mut others = self.shard.others.iter().filter(|other| !other.is_former);
+        others.any(|other| unmatched_columns(&other.definition, self.shard.target).next().is_some())
+    }
+
+    /// Whether another shard still uses `name` for other values than those in the target's column `current`.
+    fn is_taken(&self, name: &str, current: &str) -> bool {
+        let mut others = self.shard.others.iter().filter(|other| !other.is_former);
+        others.any(|other| {
+            let renames = pending_renames(&other.definition, &other.retired_columns, self.shard.target);
+            !is_same_name(name, current)
+                && other.definition.column(name).is_some()
+                && !renames
+                    .iter()
+                    .any(|(from, to)| is_same_name(from, name) && to.is_some_and(|to| is_same_name(to, current)))
+        })
+    }
+
+    /// Whether the target's column `name`, which is new to this shard, is known to hold the values of its column `old`, or no values
+    /// if `old` is `None`. That is in doubt while the shard lags behind another shard's rename.
+    fn has_expected_values(&self, name: &str, old: Option<&ColumnDefinition>) -> bool {
+        let ShardChange { target, change, .. } = self.shard;
+        let renames = pending_renames(change.before, self.shard.retired_columns, target);
+        let is_renamed_to = |from: &str, to: Option<&str>| to.is_some_and(|to| change.intent.supplies(from, to));
+        match old.filter(|old| target.column(&old.name).is_none()) {
+            Some(old) => renames.iter().any(|(from, to)| *from == old.name && is_renamed_to(from, *to)),
+            None => target.column(name).is_none() || renames.iter().all(|(from, to)| is_renamed_to(from, *to)),
+        }
     }
 
     fn position(&self, name: &str) -> Option<usize> {
@@ -116,7 +168,11 @@ impl<'a> ShardMerger<'a> {
             .iter()
             .filter(|old| has_name(&change.intent.dropped_columns, &old.name))
         {
-            let Some(at) = self.position(&old.name) else { continue };
+            let Some(at) = self.position(&old.name) else {
+                // Another shard has renamed the column, so any column that this shard lacks may hold its values.
+                self.retire_unmatched();
+                continue;
+            };
             if self.holders(&old.name).is_empty() && !self.has_pending_rename() {
                 let dropped = self.merged.definition.columns.remove(at);
                 self.merged.intent.dropped_columns.push(dropped.name);
@@ -133,15 +189,35 @@ impl<'a> ShardMerger<'a> {
         self.merged.retired_columns.push(table.columns[at].name.clone());
     }
 
+    fn retire_unmatched(&mut self) {
+        for name in unmatched_columns(self.shard.target, self.shard.change.before) {
+            self.position(name).into_iter().for_each(|at| self.retire(at));
+        }
+    }
+
     fn merge_column(&mut self, column: &ColumnDefinition) -> Result<(), ShardConflict> {
         let name = &column.name;
         let old = self.shard.change.origin(name);
         let was_retired = has_name(&self.merged.retired_columns, name);
         self.merged.retired_columns.retain(|retired| !is_same_name(retired, name));
+        let is_gained = old.is_none_or(|old| !is_same_name(&old.name, name));
+        if is_gained && !self.has_expected_values(name, old) {
+            self.retire_unmatched();
+            self.merged.retired_columns.retain(|retired| !is_same_name(retired, name));
+            self.merged.stale_column = Some(name.clone());
+        }
         if let Some(old) = old.filter(|old| old.name != *name)
             && let Some(at) = self.position(&old.name)
         {
-            if self.position(name).is_none_or(|other| other == at) {
+            let is_free = self.position(name).is_none_or(|other| other == at);
+            if is_free && self.is_taken(name, &old.name) {
+                return Err(self.contradiction(name, &format!("renames {} to", quoted(&old.name))));
+            } else if is_free && is_gained && (self.shard.others.iter()).any(|other| has_name(&other.retired_columns, &old.name))
+            {
+                // The values that another shard has dropped must not reappear under the new name.
+                self.retire(at);
+                self.merged.stale_column = Some(name.clone());
+            } else if is_free {
                 self.merged.intent.rename_column(&old.name, name);
                 self.merged
                     .definition
@@ -217,7 +293,11 @@ impl<'a> ShardMerger<'a> {
             .holders(name)
             .first()
             .map(|(who, column)| format!("{who} defines it as `{}`", self.describe(column)));
-        let lacking = self.shard.others.first().map(|(who, _)| format!("{who} does not have it"));
+        let lacking = self
+            .shard
+            .others
+            .first()
+            .map(|other| format!("{} does not have it", other.who));
         ShardConflict {
             reason: format!(
                 "{action} column {}, while {}",
@@ -233,7 +313,7 @@ impl<'a> ShardMerger<'a> {
         let TableChange { before, after, intent } = self.shard.change;
         let mut before = before.clone();
         before.rename_columns(&|name| Some(intent.new_column_name(name).to_owned()), true);
-        let others = || self.shard.others.iter().map(|(_, other)| other);
+        let others = || self.shard.others.iter().map(|other| &other.definition);
         let table = &mut self.merged.definition;
         let has_index = |table: &TableDefinition, index: &Index| {
             table
@@ -280,7 +360,7 @@ impl<'a> ShardMerger<'a> {
         // address columns by position.
         let names = |table: &TableDefinition| table.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>();
         let order = names(after);
-        if self.shard.others.iter().all(|(_, other)| names(other) == order) {
+        if self.shard.others.iter().all(|other| names(&other.definition) == order) {
             table
                 .columns
                 .sort_by_key(|column| order.iter().position(|name| *name == column.name).unwrap_or(usize::MAX));
@@ -332,6 +412,15 @@ mod tests {
         TableDefinition::create(context).unwrap()
     }
 
+    fn other_shard(definition: &TableDefinition, retired_columns: &[String]) -> OtherShard {
+        OtherShard {
+            who: "the other shard".into(),
+            definition: definition.clone(),
+            retired_columns: retired_columns.to_vec(),
+            is_former: false,
+        }
+    }
+
     /// Changes the shards one after the other, and returns the target's table after each change.
     fn roll(first: &str, changes: &[(usize, &str)]) -> Result<Vec<TableDefinition>, ShardConflict> {
         let mut shards = [table(first), table(first)];
@@ -352,7 +441,7 @@ mod tests {
                     after: &after,
                     intent: &intent,
                 },
-                others: &[("the other shard".into(), shards[1 - shard].clone())],
+                others: &[other_shard(&shards[1 - shard], &retired[1 - shard])],
                 retired_columns: &retired[shard],
                 is_accepted: false,
             })?;
@@ -398,5 +487,107 @@ mod tests {
                 "{reason}"
             );
         }
+    }
+
+    /// Two shards and their target. A value is a number that identifies the write, and 0 is the default.
+    #[derive(Clone)]
+    struct Rollout {
+        shards: [Vec<(String, u8)>; 2],
+        retired: [Vec<String>; 2],
+        target: Vec<(String, [u8; 2])>,
+        history: Vec<String>,
+    }
+
+    impl Rollout {
+        fn definition<T>(columns: &[(String, T)]) -> TableDefinition {
+            table(&columns.iter().map(|(name, _)| format!(", {name} INT")).collect::<String>())
+        }
+
+        /// Adds, drops or renames a column of a shard. Returns `None` if the job pauses or stops.
+        fn alter(mut self, shard: usize, from: Option<&str>, to: Option<&str>) -> Option<Self> {
+            self.history.push(format!("shard {shard}: {from:?} to {to:?}"));
+            let before = Self::definition(&self.shards[shard]);
+            let columns = &mut self.shards[shard];
+            let mut intent = ChangeIntent::default();
+            match (columns.iter().position(|own| Some(&*own.0) == from), to) {
+                (None, to) => columns.push((to?.into(), 0)),
+                (Some(at), None) => intent.dropped_columns.push(columns.remove(at).0),
+                (Some(at), Some(to)) => intent.rename_column(&std::mem::replace(&mut columns[at].0, to.into()), to),
+            }
+            let merged = merge(&ShardChange {
+                target: &Self::definition(&self.target),
+                change: TableChange {
+                    before: &before,
+                    after: &Self::definition(&self.shards[shard]),
+                    intent: &intent,
+                },
+                others: &[other_shard(
+                    &Self::definition(&self.shards[1 - shard]),
+                    &self.retired[1 - shard],
+                )],
+                retired_columns: &self.retired[shard],
+                is_accepted: false,
+            })
+            .ok()?;
+            let column = |new: &ColumnDefinition| {
+                let old = self.target.iter().find(|old| merged.intent.supplies(&old.0, &new.name));
+                (new.name.clone(), old.map_or([0; 2], |old| old.1))
+            };
+            self.target = merged.definition.columns[1..].iter().map(column).collect();
+            self.retired[shard] = merged.retired_columns;
+            if merged.stale_column.is_some() {
+                self.replicate(shard)?;
+            }
+            Some(self)
+        }
+
+        /// Returns `None` if the target lacks one of the shard's columns, which stops the job.
+        fn replicate(&mut self, shard: usize) -> Option<()> {
+            for (name, value) in &self.shards[shard] {
+                self.target.iter_mut().find(|own| own.0 == *name)?.1[shard] = *value;
+            }
+            Some(())
+        }
+
+        /// Checks the target, and then tries every sequence of up to `depth` more statements.
+        fn explore(mut self, depth: u8) {
+            for shard in 0..2 {
+                for (name, value) in &self.shards[shard] {
+                    let found = self.target.iter().find(|own| own.0 == *name);
+                    assert!(found.is_none_or(|own| own.1[shard] == *value), "{name}: {:#?}", self.history);
+                }
+                let mut written = self.clone();
+                for (at, column) in (1..).zip(&mut written.shards[shard]) {
+                    column.1 = 10 * depth + at;
+                }
+                if written.replicate(shard).is_some() {
+                    self = written;
+                }
+            }
+            for shard in (0..2).filter(|_| depth > 0) {
+                let has = |name: &str| self.shards[shard].iter().any(|own| own.0 == name);
+                let names = [None, Some("a"), Some("b"), Some("c"), Some("d")];
+                for from in names.into_iter().filter(|from| from.is_none_or(has)) {
+                    for to in names.into_iter().filter(|to| *to != from && !to.is_some_and(has)) {
+                        self.clone()
+                            .alter(shard, from, to)
+                            .into_iter()
+                            .for_each(|next| next.explore(depth - 1));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn p14_no_order_of_column_changes_gives_a_shard_wrong_values() {
+        let columns = vec![("a".to_owned(), 0), ("b".to_owned(), 0)];
+        let start = Rollout {
+            target: columns.iter().map(|(name, _)| (name.clone(), [0; 2])).collect(),
+            shards: [columns.clone(), columns],
+            retired: Default::default(),
+            history: Vec::new(),
+        };
+        start.explore(3);
     }
 }

@@ -228,13 +228,13 @@ impl<'a> DdlResolver<'a> {
     }
 
     fn finish(&self, ddl: &mut Ddl, mut table: TableSchema) -> Result<(), Error> {
-        table.mask_fingerprint = match (
-            self.known(&table.name),
-            with_map(table.clone(), &self.spec.scope().selector(), &[]),
-        ) {
-            (Some(before), _) => before.mask_fingerprint.clone(),
-            (None, Ok(new)) => credentials::mask_keys(&self.spec.source.endpoint, [&new])?.fingerprint(&new),
-            (None, Err(_)) => None,
+        let before = self.known(&table.name);
+        let has_other_keys =
+            |new: &TableSchema| before.is_none_or(|old| old.transforms().secrets().ne(new.transforms().secrets()));
+        // A mask that an update has added may begin with the statement that adds its column.
+        table.mask_fingerprint = match with_map(table.clone(), &self.spec.scope().selector(), &[]) {
+            Ok(new) if has_other_keys(&new) => credentials::mask_keys(&self.spec.source.endpoint, [&new])?.fingerprint(&new),
+            _ => before.and_then(|old| old.mask_fingerprint.clone()),
         };
         // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.
         if !self.spec.sink.executes_ddl() {

@@ -188,7 +188,7 @@ impl ScopeLookup {
     fn remapped(&self, known: &TableSchema, present: Option<&TableSchema>) -> Option<TableSchema> {
         let new = with_map(known.clone(), &self.spec.scope().selector(), &[]).ok()?;
         present
-            .is_none_or(|present| !mask_guard::may_be_masked_later(&new, present))
+            .is_none_or(|present| !mask_guard::may_be_masked_later(known, &new, present))
             .then_some(new)
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mysql_async::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::core::resync::row_hasher::RowHasher;
@@ -111,14 +112,16 @@ impl ProjectedRows<'_> {
         loop {
             let mut state = T::default();
             let mut failure = None;
-            let mut take = |row: Row| {
+            let mut take = |row: Row, values: &[Value]| {
                 let row = match self.projection {
                     Some(projection) => projection.row(row, Some(unix_us()))?,
                     None => row,
                 };
-                visit(&mut state, hasher.hash(&row)?.digest, row)
+                // A value that only the target's wider column can hold must not match the value that it is truncated to.
+                let digest = hasher.hash(&row)?.digest ^ u64::from(!canonical::is_lossless(self.table, values));
+                visit(&mut state, digest, row)
             };
-            let continues = |row| take(row).map_err(|error| failure = Some(error)).unwrap_or(false);
+            let continues = |row, values: &[Value]| take(row, values).map_err(|error| failure = Some(error)).unwrap_or(false);
             let is_read = match self.reader.scan(self.table, sql.clone(), continues).await {
                 Err(error) if error.is_lock_conflict() => false,
                 is_read => is_read?,

@@ -30,7 +30,7 @@ use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
 use crate::core::table::compatibility::keep_wider_columns;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::shards::{self, ShardChange};
+use crate::core::table::shards::{self, OtherShard, ShardChange};
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -344,7 +344,7 @@ async fn other_shards(
     at: &DdlContext,
     table: &TableSchema,
     after: &TableSchema,
-) -> Result<Vec<(String, TableDefinition)>, Error> {
+) -> Result<Vec<OtherShard>, Error> {
     let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
     let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
     let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
@@ -361,7 +361,12 @@ async fn other_shards(
         });
     }
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
-    let shard = |other: &SharedTableWriter| (other.who.clone(), at.target_definition(&other.table));
+    let shard = |other: &SharedTableWriter| OtherShard {
+        who: other.who.clone(),
+        definition: at.target_definition(&other.table),
+        retired_columns: other.table.state.retired_columns.clone(),
+        is_former: false,
+    };
     let mut shards: Vec<_> = others.iter().map(shard).collect();
     // The rows of a shard that has left its job keep their columns and their values.
     if shared::has_former_shards(session, table, &others).await? {
@@ -370,7 +375,12 @@ async fn other_shards(
         former.checks.clone_from(&current.checks);
         former.columns.retain(|column| current.column(&column.name).is_none());
         former.columns.extend(current.columns);
-        shards.push((shards::FORMER_SHARD.into(), former));
+        shards.push(OtherShard {
+            who: "a shard that has left its job".into(),
+            definition: former,
+            retired_columns: Vec::new(),
+            is_former: true,
+        });
     }
     Ok(shards)
 }
@@ -442,7 +452,7 @@ impl TargetChange {
         at: &DdlContext,
         step: &DdlStep,
         (before, after): (&TableSchema, &mut TableSchema),
-        others: &[(String, TableDefinition)],
+        others: &[OtherShard],
         is_accepted: bool,
     ) -> Result<Self, Error> {
         let name = before.target_name().clone();

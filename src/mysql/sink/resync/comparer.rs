@@ -386,7 +386,7 @@ impl Comparer {
         );
         loop {
             let mut state = initial.clone();
-            let reading = reader.scan(table, sql.clone(), |row| visit(&mut state, row));
+            let reading = reader.scan(table, sql.clone(), |row, _| visit(&mut state, row));
             if target.committer().with_heartbeats(reading).await?? {
                 return Ok(state);
             }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, ServerError};
+use mysql_async::{Conn, ServerError, Value};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -307,7 +307,7 @@ impl ChunkReader {
     pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
         let mut rows = Vec::new();
         let mut bytes = 0;
-        let collect = |row: Row| {
+        let collect = |row: Row, _: &[Value]| {
             bytes += row.memory_bytes();
             rows.push(row);
             // Always accept the first row, because a row that is larger than the limit must still be copied.
@@ -319,14 +319,25 @@ impl ChunkReader {
         })
     }
 
-    /// Like `select`, but passes each row to `visit` until it returns false. Returns false if the query must be repeated.
-    pub(crate) async fn scan(&mut self, table: &TableSchema, sql: String, visit: impl FnMut(Row) -> bool) -> Result<bool, Error> {
+    /// Like `select`, but passes each row and its selected values to `visit` until it returns false. Returns false if the query must
+    /// be repeated.
+    pub(crate) async fn scan(
+        &mut self,
+        table: &TableSchema,
+        sql: String,
+        visit: impl FnMut(Row, &[Value]) -> bool,
+    ) -> Result<bool, Error> {
         let selected = self.visit_rows(table, sql, visit).await?;
         Ok(matches!(selected, Selected::Rows(_) | Selected::TooLarge))
     }
 
     /// Returns `Selected::Rows` without rows if all were visited, and `Selected::TooLarge` if `visit` returned false.
-    async fn visit_rows(&mut self, table: &TableSchema, sql: String, visit: impl FnMut(Row) -> bool) -> Result<Selected, Error> {
+    async fn visit_rows(
+        &mut self,
+        table: &TableSchema,
+        sql: String,
+        visit: impl FnMut(Row, &[Value]) -> bool,
+    ) -> Result<Selected, Error> {
         let reading = async |conn: &mut Conn| encode_rows(conn, table, sql, visit).await;
         match self.run_yielding(table, "a chunk", reading).await {
             Ok(Some(Ok(true))) => Ok(Selected::Rows(Vec::new())),
@@ -455,12 +466,13 @@ async fn encode_rows(
     conn: &mut Conn,
     table: &TableSchema,
     sql: String,
-    mut visit: impl FnMut(Row) -> bool,
+    mut visit: impl FnMut(Row, &[Value]) -> bool,
 ) -> mysql_async::Result<Result<bool, CanonicalError>> {
     let mut encoder = RowEncoder::new(table);
     let mut result = conn.exec_iter(sql, ()).await?;
     while let Some(row) = result.next().await? {
-        match encoder.encode(&row.unwrap()).map(&mut visit) {
+        let values = row.unwrap();
+        match encoder.encode(&values).map(|row| visit(row, &values)) {
             Ok(true) => {}
             ended => return Ok(ended),
         }
