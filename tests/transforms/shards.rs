@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use itertools::Itertools;
+use serde_json::Value;
 
 use super::{
     assert_equal, await_same, await_settled, await_target, cluster_with, follow_advice, target_rows, update_rules, verify,
@@ -237,6 +238,34 @@ fn p14_shard_is_resynchronized_if_it_does_not_follow_a_rename() {
     cluster.await_state("paused");
     cluster.job_command("resume");
     await_target(&cluster, "SELECT w FROM {}.o WHERE shard = 'o_2'", &["0", "0"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn resync_recovers_from_a_column_name_that_is_reused_during_a_rename() {
+    let cluster = cluster_with("reused", &[], &format!("{MERGED}{ORIGIN}"));
+    create_shards(&cluster, 2, 2);
+    cluster.on_source(&["UPDATE {}.o_0 SET v = id", "UPDATE {}.o_1 SET v = -id"]);
+    cluster.start_job();
+    for shard in 0..2 {
+        cluster.on_source(&[
+            &format!("ALTER TABLE {{}}.o_{shard} RENAME COLUMN v TO w"),
+            &format!("ALTER TABLE {{}}.o_{shard} ADD v INT DEFAULT 5"),
+        ]);
+    }
+    // The second shard may pause the job before or after the first one's resynchronization fails.
+    let resume_until = |what: &str, is_reached: &dyn Fn(&Value) -> bool| {
+        cluster.await_status(what, |status| {
+            if status["state"] == "paused" {
+                cluster.job_command("resume");
+            }
+            is_reached(status)
+        })
+    };
+    resume_until("the job fails", &|status| status["state"] == "failed");
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    resume_until("the job is up to date", &|status| status["caught_up"] == true);
+    await_shards(&cluster, &[0, 1], "id, w, v");
 }
 
 #[test]
