@@ -1,5 +1,4 @@
-//! Writes row changes as row events in a BINLOG statement, so that the server parses no SQL and builds no expressions
-//! (docs/reference/benchmarks.md shows the gain).
+//! Writes row changes as row events in a BINLOG statement, so that the server parses no SQL and builds no expressions.
 //!
 //! Used by `target_tables`. The server reports an error for a duplicate or missing row, and a failed statement has no effect. Row
 //! events also do two things that SQL cannot, just as on a native replica:
