@@ -78,7 +78,10 @@ pub(crate) fn keep_wider_columns(
         };
         let [found, wanted] = [own, column].map(Column::from);
         // A longer string may not fit an index, and a TEXT or BLOB cannot have a literal default.
-        let is_short = matches!(found.kind, ColumnKind::Char { bytes_max } | ColumnKind::VarChar { bytes_max } if u64::from(bytes_max) <= INDEXED_BYTES_MAX);
+        let is_short = match found.kind {
+            ColumnKind::Char { bytes_max } | ColumnKind::VarChar { bytes_max } => u64::from(bytes_max) <= INDEXED_BYTES_MAX,
+            _ => false,
+        };
         let is_allowed = own.data_type.is_blob() == column.data_type.is_blob()
             && (is_short || !own.data_type.has_charset() || !has_name(&newly_indexed, &column.name));
         if is_allowed && found.kind != wanted.kind && can_store(&found.kind, &wanted.kind) && found.charset == wanted.charset {

@@ -145,11 +145,11 @@ impl<'a> ShardMerger<'a> {
     fn has_expected_values(&self, name: &str, old: Option<&ColumnDefinition>) -> bool {
         let ShardChange { target, change, .. } = self.shard;
         let renames = pending_renames(change.before, self.shard.retired_columns, target);
-        let is_renamed_to = |from: &str, to: Option<&str>| to.is_some_and(|to| change.intent.supplies(from, to));
-        match old.filter(|old| target.column(&old.name).is_none()) {
-            Some(old) => renames.iter().any(|(from, to)| *from == old.name && is_renamed_to(from, *to)),
-            None => target.column(name).is_none() || renames.iter().all(|(from, to)| is_renamed_to(from, *to)),
+        if let Some(old) = old.filter(|old| target.column(&old.name).is_none()) {
+            return (renames.iter()).any(|(from, to)| *from == old.name && to.is_some_and(|to| is_same_name(to, name)));
         }
+        let unretired = unmatched_columns(target, change.before).filter(|own| !has_name(self.shard.retired_columns, own));
+        !unretired.take(renames.len()).any(|renamed| is_same_name(renamed, name))
     }
 
     fn position(&self, name: &str) -> Option<usize> {
@@ -210,10 +210,10 @@ impl<'a> ShardMerger<'a> {
             && let Some(at) = self.position(&old.name)
         {
             let is_free = self.position(name).is_none_or(|other| other == at);
+            let is_dropped_elsewhere = (self.shard.others.iter()).any(|other| has_name(&other.retired_columns, &old.name));
             if is_free && self.is_taken(name, &old.name) {
                 return Err(self.contradiction(name, &format!("renames {} to", quoted(&old.name))));
-            } else if is_free && is_gained && (self.shard.others.iter()).any(|other| has_name(&other.retired_columns, &old.name))
-            {
+            } else if is_free && is_gained && is_dropped_elsewhere {
                 // The values that another shard has dropped must not reappear under the new name.
                 self.retire(at);
                 self.merged.stale_column = Some(name.clone());
@@ -499,6 +499,17 @@ mod tests {
     }
 
     impl Rollout {
+        /// Both shards start with the columns `a` and `b`.
+        fn new() -> Self {
+            let columns = vec![("a".to_owned(), 0), ("b".to_owned(), 0)];
+            Self {
+                target: columns.iter().map(|(name, _)| (name.clone(), [0; 2])).collect(),
+                shards: [columns.clone(), columns],
+                retired: Default::default(),
+                history: Vec::new(),
+            }
+        }
+
         fn definition<T>(columns: &[(String, T)]) -> TableDefinition {
             table(&columns.iter().map(|(name, _)| format!(", {name} INT")).collect::<String>())
         }
@@ -536,6 +547,7 @@ mod tests {
             self.target = merged.definition.columns[1..].iter().map(column).collect();
             self.retired[shard] = merged.retired_columns;
             if merged.stale_column.is_some() {
+                self.history.push("resync".into());
                 self.replicate(shard)?;
             }
             Some(self)
@@ -581,13 +593,22 @@ mod tests {
 
     #[test]
     fn p14_no_order_of_column_changes_gives_a_shard_wrong_values() {
-        let columns = vec![("a".to_owned(), 0), ("b".to_owned(), 0)];
-        let start = Rollout {
-            target: columns.iter().map(|(name, _)| (name.clone(), [0; 2])).collect(),
-            shards: [columns.clone(), columns],
-            retired: Default::default(),
-            history: Vec::new(),
-        };
-        start.explore(3);
+        Rollout::new().explore(3);
+    }
+
+    #[test]
+    fn same_migration_on_each_shard_in_turn_needs_no_resync() {
+        let [a, b, c, d] = ["a", "b", "c", "d"].map(Some);
+        for migration in [
+            [(None, c), (a, d)],
+            [(a, d), (None, c)],
+            [(a, c), (b, d)],
+            [(a, None), (b, c)],
+            [(a, c), (c, a)],
+        ] {
+            let mut steps = (0..2).flat_map(|shard| migration.map(|(from, to)| (shard, from, to)));
+            let end = steps.try_fold(Rollout::new(), |rollout, (shard, from, to)| rollout.alter(shard, from, to));
+            assert!(end.is_some_and(|end| end.history.len() == 4), "{migration:?}");
+        }
     }
 }
