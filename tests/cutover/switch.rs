@@ -675,10 +675,14 @@ fn group_replication_member_can_be_read_but_not_switched() {
     cluster.peers.add("one", "dc1", &[]);
     let file = cluster.edited_file(&[(&accounts::login(cluster.source, accounts::SOURCE), "user = \"root\"\n")]);
     cluster.cli(&["submit", &file]);
-    cluster.await_state("streaming");
+    let epoch = cluster.await_state("streaming")["sink"]["epoch"].as_u64().expect("an epoch");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     cluster.await_equal(Duration::from_secs(60));
     cluster.job_command("restart");
+    // `switch` reads the status, which is published periodically, so a row can arrive before the job is reported as streaming.
+    cluster.await_status("the job streams under a new epoch", |status| {
+        status["state"] == "streaming" && status["sink"]["epoch"].as_u64() > Some(epoch)
+    });
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_equal(Duration::from_secs(60));
     let refusal = cluster.refusal(&["switch", "member", "--check"]);
