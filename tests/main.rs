@@ -12,6 +12,7 @@ mod copy;
 mod cutover;
 mod ddl;
 mod differential;
+mod environment;
 mod filters;
 mod jobs;
 mod kafka;

@@ -231,10 +231,6 @@ impl<'a> NewAccount<'a> {
             );
             file = stored.map_err(|error| CommandError::failed(error.fault(format!("secret `{}`", self.secret))))?;
         }
-        self.admin
-            .execute("SET NAMES utf8mb4; SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION'")
-            .await
-            .map_err(failed)?;
         if !self.exists {
             self.admin
                 .execute(format!(

@@ -1,7 +1,7 @@
 //! Encodes the rows of a SELECT as canonical row bytes, which are identical to a FULL binlog image of the same row. JSON values
 //! match the binlog's once both are in normal form (`core::json::tree`).
 //!
-//! `chunk_reader` feeds it binary protocol rows from a session that `prepare` has set up. `core::copy::copy_state` merges these
+//! `chunk_reader` feeds it binary protocol rows from a session for `SessionPurpose::ReadRows`. `core::copy::copy_state` merges these
 //! rows with those of the binlog, and compares keys as bytes. `core::row::layout` adds the null bitmap and length prefixes.
 
 use mysql_async::Value;
@@ -14,23 +14,9 @@ use crate::core::row::change::{Key, Row};
 use crate::core::row::decimal;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::table::schema::{Column, ColumnKind, RowKey, Storage, TableSchema};
-use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
-use crate::mysql::session::Session;
 
-/// Session settings that make a SELECT return bytes as they are stored: columns in their own character set, TIMESTAMP in UTC,
-/// CHAR not padded, and no row or time limit from the account's defaults.
-const SESSION_SETTINGS: [&str; 8] = [
-    "character_set_results = NULL",
-    "time_zone = '+00:00'",
-    "sql_mode = ''",
-    "sql_select_limit = DEFAULT",
-    "max_execution_time = 0",
-    "max_statement_time = 0",
-    "group_concat_max_len = 1073741824",
-    "div_precision_increment = 4",
-];
 /// Size above which the value types of a JSON document are collected in two passes. A single pass takes quadratic time (one
 /// second for 200,000 scalars on MySQL 9.7.4, four seconds for twice as many), but is faster below 64 KiB.
 const LARGE_BYTES: u32 = 64 << 10;
@@ -55,13 +41,6 @@ pub enum CanonicalError {
     },
     #[error(transparent)]
     Row(#[from] RowError),
-}
-
-/// Sets a session up for `select_list`.
-pub async fn prepare(session: &mut Session) -> Result<(), Error> {
-    let settings = session.flavor().session_settings(&SESSION_SETTINGS);
-    let sql = format!("{settings}; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ");
-    session.execute(sql).await.map(drop)
 }
 
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON

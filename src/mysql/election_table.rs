@@ -9,11 +9,9 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 
 const NAME: &str = "name VARCHAR(64) CHARACTER SET ascii NOT NULL PRIMARY KEY";
-/// Short timeouts. If a candidate freezes during an election step, the server ends its session, which releases its lock on the
-/// queue.
-const SETTINGS: &str = "SET NAMES utf8mb4; SET SESSION autocommit = 1, innodb_lock_wait_timeout = 2, wait_timeout = 2";
 const NO_SUCH_TABLE: Option<u16> = Some(1146);
 
 /// Applies a step on a new connection, and returns the committed queue. The first candidate creates the tables.
@@ -27,7 +25,8 @@ pub(crate) async fn apply(
     step: &CandidateStep,
 ) -> Result<ElectionQueue, Error> {
     let mut session = Session::connect(database).await?;
-    let sql = format!("{SETTINGS}; USE {}", quote::identifier(schema));
+    session.configure(SessionPurpose::Election).await?;
+    let sql = format!("USE {}", quote::identifier(schema));
     session.execute(sql).await?;
     let name = quote::text(election);
     let queue = match (read(&mut session, &name, "").await?, step) {

@@ -25,6 +25,7 @@ pub mod schema;
 pub(crate) mod server_load;
 mod server_message;
 pub mod session;
+pub mod session_settings;
 pub mod sink;
 pub mod source;
 pub mod stages;

@@ -30,6 +30,7 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
 use crate::mysql::login::Identity;
+use crate::mysql::session_settings::{self, BASELINE, SessionPurpose, Setting, SettingChanges};
 use crate::mysql::{group_primaries, quote};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
@@ -94,7 +95,8 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// Connects and identifies the server. A response or statement larger than `RESPONSE_BYTES_MAX` closes the connection.
+    /// Connects, identifies the server and applies the baseline of `session_settings`.
+    /// A response or statement larger than `RESPONSE_BYTES_MAX` closes the connection.
     pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
         Self::connect_with(spec, RESPONSE_BYTES_MAX).boxed()
     }
@@ -131,6 +133,11 @@ impl Session {
             allowed_schemas: credentials.schemas,
             ignores_binlog: spec.ignores_binlog,
         };
+        // An unsupported server may reject this statement, and is better reported as unsupported.
+        let prepared = match session.execute(session_settings::first_statement()).await {
+            Err(error) if error.is_connection_gone() => return Err(error),
+            outcome => outcome,
+        };
         let (version, uuid) = session.identify_server().await?;
         let Some(flavor) = Flavor::new(&version) else {
             return Err(Error::Unsuitable {
@@ -141,6 +148,8 @@ impl Session {
             });
         };
         (session.server_uuid, session.version, session.flavor) = (uuid, version, flavor);
+        prepared?;
+        session.ensure_settings(BASELINE).await?;
         session.has_failed = false;
         if !flavor.has_variable("server_uuid") {
             session.server_uuid = session.derived_uuid().await?;
@@ -171,11 +180,35 @@ impl Session {
 
     /// Returns the values of the named global variables, omitting any that the server lacks.
     pub(crate) async fn globals(&mut self, names: &[&str]) -> Result<BTreeMap<String, String>, Error> {
+        self.variables("GLOBAL", names).await
+    }
+
+    async fn variables(&mut self, scope: &str, names: &[&str]) -> Result<BTreeMap<String, String>, Error> {
         let names = names.iter().map(|name| quote::text(name)).collect::<Vec<_>>().join(", ");
-        let found = self
-            .rows::<(String, String)>(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"))
-            .await?;
-        Ok(found.into_iter().collect())
+        let sql = format!("SHOW {scope} VARIABLES WHERE Variable_name IN ({names})");
+        Ok(self.rows::<(String, String)>(sql).await?.into_iter().collect())
+    }
+
+    /// Changes the baseline as a kind of session requires.
+    pub async fn configure(&mut self, purpose: SessionPurpose) -> Result<(), Error> {
+        let assignments: Vec<String> = purpose.settings().iter().map(session_settings::assignment).collect();
+        self.set(&assignments).await
+    }
+
+    /// Asks the server which of these variables it has, and sets those that have another value.
+    pub(super) async fn ensure_settings(&mut self, wanted: &[Setting]) -> Result<(), Error> {
+        let names: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
+        let changes = SettingChanges::new(wanted, &self.variables("SESSION", &names).await?);
+        if !changes.required.is_empty() {
+            self.set(&changes.required).await?;
+        }
+        for assignment in changes.if_permitted {
+            match self.set(&[assignment]).await {
+                Err(error) if error.is_missing_privilege() => {}
+                outcome => outcome?,
+            }
+        }
+        Ok(())
     }
 
     /// Detects whether the server is a managed cloud service. Until this is called, the server is assumed to be self-hosted.
@@ -535,6 +568,8 @@ async fn open(
         .user(Some(spec.user.clone()))
         // Otherwise the driver would switch to the server's Unix socket.
         .prefer_socket(false)
+        // Otherwise the driver would query it before the baseline is set. Only its pool uses the value.
+        .wait_timeout(Some(0))
         .stmt_cache_size(STATEMENT_CACHE)
         .max_allowed_packet(Some(packet_bytes_max))
         .client_found_rows(false);

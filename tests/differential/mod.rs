@@ -22,19 +22,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use script::Script;
+use session::{SOURCE, Session, TARGET};
 use trial::{Verdict, Worker};
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p11_mysql_target_matches_the_source() {
-    run_seeds(false, 12);
+    run_seeds(Variant::Plain, 12);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p11_hostile_global_settings_change_nothing() {
+    run_seeds(Variant::HostileSettings, 3);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn p11_kafka_consumer_matches_the_source() {
-    run_seeds(true, 4);
+    run_seeds(Variant::Kafka, 4);
 }
 
 #[test]
@@ -80,11 +89,35 @@ fn run_cases(path: &Path, is_wanted: impl Fn(&Script) -> bool) {
     assert!(failures.is_empty(), "these cases failed: {failures:?}");
 }
 
-fn run_seeds(kafka: bool, default_count: u64) {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Variant {
+    Plain,
+    Kafka,
+    /// Each seed draws new global settings. The workers share the servers, so settings also change while a job runs.
+    HostileSettings,
+}
+
+fn draw_global_settings(seed: u64, probability: f64) {
+    let mut random = StdRng::seed_from_u64(seed);
+    for (side, server) in [("source", *SOURCE), ("target", *TARGET)] {
+        let settings = Session::open(server).draw_global_settings(&mut random, probability);
+        println!("settings of seed {seed} on the {side}: {}", settings.join(", "));
+    }
+}
+
+fn run_seeds(variant: Variant, default_count: u64) {
+    if variant == Variant::HostileSettings {
+        // Records the original values before any worker connects.
+        draw_global_settings(0, 0.0);
+    }
     let (from, count, start) = (setting("FROM", 1), setting("SEEDS", default_count), Instant::now());
     let mut results = in_parallel(from..from + count, |worker, seed| {
         let start = Instant::now();
-        let mut trial = worker.begin(generator::options(seed, kafka));
+        let mut trial = worker.begin(generator::options(seed, variant == Variant::Kafka));
+        if variant == Variant::HostileSettings {
+            draw_global_settings(seed, 0.5);
+            trial.end_with_resync();
+        }
         generator::generate(seed, &mut trial);
         let (script, verdict) = trial.finish();
         let statements = script.statements();

@@ -1,6 +1,6 @@
 //! Fixed pairs of servers: the recorded cases in `cases/pairs`, and a few seeds across families.
 
-use crate::differential::{cases_folder, run_cases, run_seeds, session};
+use crate::differential::{Variant, cases_folder, run_cases, run_seeds, session};
 
 fn run_cases_of(source: &'static str, target: &'static str) {
     session::use_pair(source, target);
@@ -10,7 +10,7 @@ fn run_cases_of(source: &'static str, target: &'static str) {
 
 fn run_seeds_on(source: &'static str, target: &'static str) {
     session::use_pair(source, target);
-    run_seeds(false, 2);
+    run_seeds(Variant::Plain, 2);
 }
 
 #[test]

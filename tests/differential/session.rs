@@ -6,8 +6,11 @@ use std::sync::{LazyLock, OnceLock};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 use peer::core::stream::transaction_set::TransactionSet;
+use rand::Rng;
+use rand::rngs::StdRng;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::support::hostile_settings;
 use crate::support::servers::{self, Dialect, Role, Server};
 
 pub static SOURCE: LazyLock<Server> = LazyLock::new(|| start(Role::Source, PAIR.get().map(|pair| pair.0), "source"));
@@ -74,6 +77,12 @@ impl Session {
 
     pub fn dialect(&self) -> Dialect {
         self.runtime.block_on(self.server.dialect())
+    }
+
+    /// Gives each global variable a hostile value with this probability, and returns those assignments.
+    pub fn draw_global_settings(&self, random: &mut StdRng, probability: f64) -> Vec<String> {
+        let choose = |count| random.random_bool(probability).then(|| random.random_range(0..count));
+        self.runtime.block_on(hostile_settings::apply(self.server, choose))
     }
 
     pub fn executed(&self) -> TransactionSet {

@@ -17,7 +17,7 @@ use crate::differential::setting;
 use crate::support::broker::Broker;
 use crate::support::peers::PeerGroup;
 use crate::support::servers::Server;
-use crate::support::{accounts, guard};
+use crate::support::{accounts, guard, hostile_settings};
 
 static BROKER: LazyLock<Broker> = LazyLock::new(Broker::shared);
 
@@ -137,6 +137,7 @@ impl Worker {
             is_latin1: false,
             is_submitted: false,
             is_paused: false,
+            ends_with_resync: false,
             failure: None,
         };
         for (_, schema) in trial.schemas(false) {
@@ -170,6 +171,7 @@ pub struct Trial<'a> {
     is_latin1: bool,
     is_submitted: bool,
     is_paused: bool,
+    ends_with_resync: bool,
     /// After a failure, events are only recorded. The statements still run, so that a seed always gives the same script.
     failure: Option<Verdict>,
 }
@@ -187,7 +189,8 @@ impl Trial<'_> {
     /// Replaces the placeholders with the names of the schemas on the source.
     pub fn expand(&self, text: &str) -> String {
         let job = &self.job;
-        text.replace("{a}", &format!("{job}_a")).replace("{b}", &format!("{job}_b"))
+        let text = text.replace("{a}", &format!("{job}_a")).replace("{b}", &format!("{job}_b"));
+        hostile_settings::with_original_defaults(*SOURCE, text)
     }
 
     /// Pairs each placeholder with the name of its schema.
@@ -417,7 +420,27 @@ impl Trial<'_> {
         if source.is_empty() {
             return Ok(());
         }
-        self.verify()
+        self.verify()?;
+        if self.ends_with_resync {
+            self.remove_rows_and_resync(&mut target)?;
+            self.await_no_difference(|trial| source.difference(&Contents::read(&mut target, &trial.schemas(true))))?;
+        }
+        Ok(())
+    }
+
+    /// Lets the trial end with a resync of a target that has lost a row of each table.
+    pub fn end_with_resync(&mut self) {
+        self.ends_with_resync = true;
+    }
+
+    fn remove_rows_and_resync(&self, target: &mut Session) -> Result<(), Verdict> {
+        for (_, schema) in self.schemas(true) {
+            for table in target.tables(&schema) {
+                let table = table.replace('`', "``");
+                target.run(&format!("SET foreign_key_checks = 0; DELETE FROM {schema}.`{table}` LIMIT 1"));
+            }
+        }
+        self.command(&["resync", &self.job, "--yes"]).map(drop)
     }
 
     /// Runs `peer verify` on a target that is known to be equal.

@@ -10,6 +10,7 @@ use peer::core::row::change::Row;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
+use peer::mysql::session_settings::SessionPurpose;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use support::cluster::TestCluster;
@@ -467,7 +468,7 @@ async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
     let (schema, mut dice) = (TestSchema::new("oracle").await, Generator(seed));
     let (table, rows) = table(&schema, &mut dice, ROW_COUNT).await;
     let mut session = Session::connect(&database(servers().source)).await.unwrap();
-    peer::mysql::canonical::prepare(&mut session).await.unwrap();
+    session.configure(SessionPurpose::ReadRows).await.unwrap();
     let mut oracle = FilterOracle::new(database(servers().source));
     let (mut accepted, mut alone, mut asked, mut stopped) = (0, 0, 0, 0);
     let mut wrong: Vec<String> = Vec::new();

@@ -16,6 +16,7 @@ pub mod endpoint;
 pub mod fake_server;
 pub mod gossip_node;
 pub mod guard;
+pub mod hostile_settings;
 pub mod job;
 pub mod kafka;
 pub mod line;

@@ -12,8 +12,8 @@ use peer::core::stream::transaction_set::TransactionSet;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use super::guard;
 use super::wait::until_async;
+use super::{guard, hostile_settings};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Server {
@@ -168,6 +168,8 @@ impl Server {
             .tcp_port(self.port)
             .user(Some("root"))
             .prefer_socket(false)
+            .wait_timeout(Some(28_800))
+            .init(Vec::from_iter(hostile_settings::session_reset(*self)))
             .max_allowed_packet(Some(1 << 30));
         Conn::new(opts)
             .await

@@ -13,20 +13,12 @@ use crate::mysql::cutover::decision::LockedDecision;
 use crate::mysql::error::Error;
 use crate::mysql::objects::{accounts, listing, programs};
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::store;
 use crate::mysql::sink::tables::{counters, create};
 use crate::mysql::source::binlog::positions::{self, parse_set};
 use crate::mysql::{credentials, grants, quote};
-
-/// Session settings. `lock_wait_timeout` is short, because applications queue behind a statement that waits for a lock.
-/// `wait_timeout` is short, so that the server ends the session of a frozen peer and releases its locks.
-const SETTINGS: [&str; 4] = [
-    "autocommit = 1",
-    "lock_wait_timeout = 1",
-    "wait_timeout = 5",
-    "information_schema_stats_expiry = 0",
-];
 
 /// Executes one command on the server `database`, which must not be a database group.
 ///
@@ -39,8 +31,7 @@ pub(crate) async fn run_command(database: &DatabaseSpec, meta_schema: &str, orde
         return Err(credentials::forbidden_schema(database, "*"));
     }
     let flavor = session.flavor();
-    let sql = format!("SET NAMES utf8mb4; {}", flavor.session_settings(&SETTINGS));
-    session.execute(sql).await?;
+    session.configure(SessionPurpose::Cutover).await?;
     let mut answer = ServerReply {
         server_uuid: session.server_uuid().to_owned(),
         address: (database.host.clone(), database.port),

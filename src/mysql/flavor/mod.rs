@@ -98,24 +98,15 @@ impl Flavor {
     /// Whether this server has the given system variable. Only variables that some supported servers lack are checked.
     pub(crate) fn has_variable(self, name: &str) -> bool {
         match name {
-            "server_uuid"
-            | "gtid_mode"
-            | "gtid_next"
-            | "rbr_exec_mode"
-            | "super_read_only"
-            | "offline_mode"
-            | "max_execution_time"
-            | "range_optimizer_max_mem_size"
+            "server_uuid" | "gtid_mode" | "gtid_next" | "rbr_exec_mode" | "super_read_only" | "offline_mode"
             | "old_alter_table" => !self.server.is_mariadb(),
-            "information_schema_stats_expiry" | "default_collation_for_utf8mb4" | "persisted_globals_load" => {
-                self.server.is_mysql_at_least(80_000)
-            }
+            "persisted_globals_load" => self.server.is_mysql_at_least(80_000),
             "binlog_expire_logs_seconds" => !self.is_mysql_5_7(),
             "binlog_expire_logs_auto_purge" => self.server.is_mysql_at_least(80_029),
             "explicit_defaults_for_timestamp" => !self.server.is_mariadb() || self.server.number >= 100_609,
-            "max_statement_time" | "alter_algorithm" | "check_constraint_checks" => self.server.is_mariadb(),
-            "character_set_collations" => self.server.is_mariadb_at_least(110_200),
-            "innodb_snapshot_isolation" => self.server.is_mariadb_at_least(110_600),
+            "check_constraint_checks" => self.server.is_mariadb(),
+            "transaction_isolation" => self.server.is_mysql_at_least(50_720) || self.server.is_mariadb_at_least(110_101),
+            "tx_isolation" => !self.has_variable("transaction_isolation"),
             _ => true,
         }
     }

@@ -81,11 +81,8 @@ pub(crate) async fn user_schemas(session: &mut Session) -> Result<Vec<String>, E
     Ok(schemas)
 }
 
-/// Returns the tables and sequences of these schemas, with current values instead of cached ones.
+/// Returns the tables and sequences of these schemas.
 pub(crate) async fn tables(session: &mut Session, schemas: &[String]) -> Result<Vec<ListedTable>, Error> {
-    session
-        .set(&["sql_select_limit = DEFAULT", "information_schema_stats_expiry = 0"])
-        .await?;
     let mut tables = Vec::new();
     for schema in schemas {
         // For Aria, the time is that of the last checkpoint.

@@ -18,8 +18,7 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::system_zone::fixed_offset;
 
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
-    // The session was set to UTC for reading definitions, so restore the server's default time zone.
-    session.execute("SET SESSION time_zone = DEFAULT").await?;
+    session.execute("SET SESSION time_zone = @@GLOBAL.time_zone").await?;
     let offset = session
         .first::<i64>("SELECT CAST(TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), NOW()) AS SIGNED)")
         .await?;

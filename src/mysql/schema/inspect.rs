@@ -19,29 +19,19 @@ use crate::mysql::quote;
 use crate::mysql::schema::{cascades, defaults, labels};
 use crate::mysql::session::Session;
 
-/// Session settings that make the output of SHOW CREATE TABLE predictable. Some SQL modes omit the engine and character set, and
-/// quoting depends on session settings. The time zone is UTC, because a TIMESTAMP default is shown in the session's time zone.
-const PLAIN_DEFINITIONS: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, time_zone = '+00:00'";
-/// Saves the session's settings and switches to binary results. Otherwise the server would print non-ASCII characters in
-/// expressions as `?`.
-const BEGIN_PRINTING: &str = "SET @peer_mode = @@SESSION.sql_mode, @peer_quote = @@SESSION.sql_quote_show_create, \
-     @peer_zone = @@SESSION.time_zone, @peer_client = @@SESSION.character_set_client, \
-     @peer_connection = @@SESSION.collation_connection, @peer_results = @@SESSION.character_set_results; \
-     SET NAMES utf8mb4; SET SESSION character_set_results = binary";
-const END_PRINTING: &str = "SET SESSION sql_mode = @peer_mode, sql_quote_show_create = @peer_quote, time_zone = @peer_zone, \
+/// Saves the session's settings, and makes the output of SHOW CREATE TABLE predictable. Some SQL modes omit the engine and character
+/// set, a TIMESTAMP default is shown in the session's time zone, and only binary results keep non-ASCII characters in expressions.
+const BEGIN_PRINTING: &str = "SET @peer_mode = @@SESSION.sql_mode, @peer_zone = @@SESSION.time_zone, \
+     @peer_client = @@SESSION.character_set_client, @peer_connection = @@SESSION.collation_connection, \
+     @peer_results = @@SESSION.character_set_results; \
+     SET NAMES utf8mb4; SET SESSION character_set_results = binary, sql_mode = '', time_zone = '+00:00'";
+const END_PRINTING: &str = "SET SESSION sql_mode = @peer_mode, time_zone = @peer_zone, \
      character_set_client = @peer_client, collation_connection = @peer_connection, character_set_results = @peer_results";
 /// Errors for an unknown schema and an unknown table.
 const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
 /// Storage engines that store their rows elsewhere or not at all. For these, the binary log does not reflect what a SELECT
 /// returns.
 const WITHOUT_OWN_ROWS: [&str; 4] = ["BLACKHOLE", "FEDERATED", "MRG_MYISAM", "PERFORMANCE_SCHEMA"];
-/// Makes generated invisible primary keys appear like any other column; else their tables would look keyless.
-const SHOW_HIDDEN_KEYS: &str = "SET SESSION show_gipk_in_create_table_and_information_schema = ON";
-/// Requests current row estimates instead of cached ones, which may be a day old.
-const FRESH_ESTIMATES: &str = "SET SESSION information_schema_stats_expiry = 0";
-/// Error code for a variable that the server is too old to have. The error is harmless for the two settings above, because no
-/// keys are hidden before 8.0.30, and estimates are not cached before 8.0.0.
-const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// Tables per query, so that their columns stay far below the size limit of a result.
 pub const TABLES_PER_BATCH: usize = 100;
@@ -51,8 +41,6 @@ pub const TABLES_PER_BATCH: usize = 100;
 /// # Errors
 /// `Unsuitable` names the first table that is missing, has no rows of its own, or has a column whose type or labels are unknown.
 pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
-    session.execute(PLAIN_DEFINITIONS).await?;
-    show_hidden_keys(session).await?;
     session.execute(BEGIN_PRINTING).await?;
     let tables = read_tables(session, names).await;
     restore_session_settings(session, tables).await
@@ -63,7 +51,7 @@ pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<Ta
 /// # Errors
 /// The query failed, the definition has an unknown feature, or the server does not reveal an ENUM or SET label.
 pub async fn definition(session: &mut Session, name: &TableName) -> Result<Option<TableDefinition>, Error> {
-    session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
+    session.execute(BEGIN_PRINTING).await?;
     let found = read_definition(session, name).await;
     match restore_session_settings(session, found).await {
         Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
@@ -142,7 +130,6 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 
 /// The server's estimates of row counts, in the order of `names`. `None` if it has none.
 pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
-    set_if_supported(session, FRESH_ESTIMATES).await?;
     let estimates = lookup::<Option<u64>>(session, names, "TABLE_ROWS", "TABLES", "TRUE").await?;
     let estimates: BTreeMap<_, _> = estimates.into_iter().collect();
     Ok(names.iter().map(|name| estimates.get(name).copied().flatten()).collect())
@@ -197,18 +184,6 @@ where
         }
     }
     Ok(values)
-}
-
-/// Lets the session see generated invisible primary keys.
-pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error> {
-    set_if_supported(session, SHOW_HIDDEN_KEYS).await
-}
-
-async fn set_if_supported(session: &mut Session, statement: &str) -> Result<(), Error> {
-    match session.execute(statement).await {
-        Err(error) if error.server_code() == Some(UNKNOWN_VARIABLE) => Ok(()),
-        other => other.map(drop),
-    }
 }
 
 /// What information_schema reports about a set of tables. It is queried once for all of them, because each query makes the server
@@ -404,7 +379,7 @@ pub async fn known_definitions(
     session: &mut Session,
     names: &[TableName],
 ) -> Result<BTreeMap<TableName, TableDefinition>, Error> {
-    session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
+    session.execute(BEGIN_PRINTING).await?;
     let mut all = BTreeMap::new();
     for name in names {
         match read_definition(session, name).await {

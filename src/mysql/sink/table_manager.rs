@@ -18,10 +18,10 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::strict_mode;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::resync::preparation::{self, PreparedTable};
-use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
 use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
@@ -103,7 +103,7 @@ impl<'a> TableManager<'a> {
         triggers::require_privilege(owner, &names).await?;
         ddl_session::relax_checks(session.session()).await?;
         let prepared = self.create_tables(tables, copy, created).await;
-        self.committer.execute(STRICT).await?;
+        self.committer.execute(&strict_mode()).await?;
         let prepared = prepared?;
         self.tables.register_all(self.committer.owner(), tables).await?;
         let copy_row = |plan: &CopyPlan| {

@@ -9,12 +9,7 @@ use std::time::Duration;
 use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-
-/// Settings for source sessions. With autocommit, no statement leaves a metadata lock behind. `net_write_timeout` limits how
-/// long a frozen or unreachable peer can hold a table in the middle of a result. Condition pushdown is disabled because MySQL
-/// 8.0.33 can crash when it pushes a condition into a union of constants, which peer uses to evaluate values.
-const SESSION_SETTINGS: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', lock_wait_timeout = 1, net_write_timeout = 1 \
-     /*!80022 , optimizer_switch = 'derived_condition_pushdown=off' */";
+use crate::mysql::session_settings::SessionPurpose;
 
 /// Idle time after which a job closes a session that it opens on demand.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -40,7 +35,7 @@ pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
 }
 
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
-    session.execute(SESSION_SETTINGS).await.map(drop)
+    session.configure(SessionPurpose::Source).await
 }
 
 /// Closes a session that has not been used for a while.

@@ -21,12 +21,12 @@ use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect::table_exists;
+use crate::mysql::session_settings::strict_mode;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::ddl::{foreign_keys, staging};
 use crate::mysql::sink::ownership::shared_store;
-use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::{create, ddl_session, triggers};
 use crate::mysql::sink::target_tables::TargetTables;
@@ -131,7 +131,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
             ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
         });
     }
-    committer.execute(STRICT).await?;
+    committer.execute(&strict_mode()).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     let mut targets = before.tables.iter().map(|table| table.target_name().clone()).counts();
@@ -239,7 +239,7 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
     } else {
         create::create_table(session, &filled, &present).await?;
     }
-    session.execute(STRICT).await.map(drop)
+    session.execute(strict_mode()).await.map(drop)
 }
 
 /// Empties a table. If another session is reading the table, the rows are deleted in batches. Each batch is committed together

@@ -128,7 +128,6 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
             job_condition(job)
         )
     };
-    session.execute("SET SESSION time_zone = '+00:00'").await?;
     session
         .execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
         .await?;

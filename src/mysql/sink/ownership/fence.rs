@@ -12,6 +12,7 @@ use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 use crate::mysql::sink::ownership::registered_session::{KillWait, explain_blocked_commit, kill_older};
 
@@ -21,14 +22,10 @@ pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
 /// Maximum number of attempts to increment the epoch. Each attempt waits 2 s for the row lock. If that times out, the sessions
 /// that may hold the lock are killed before the next attempt.
 const BUMP_ATTEMPTS: u32 = 5;
-/// Settings of the session that works on the meta tables outside of groups. It holds no lock between two statements, so it may
-/// idle for as long as the largest group takes.
-const CONTROL_SETTINGS: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; SET SESSION autocommit = 1, innodb_lock_wait_timeout = 2, \
-    lock_wait_timeout = 10, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', wait_timeout = 3600, foreign_key_checks = 0";
 
 /// Sets up a session for the meta tables.
 pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
-    session.execute(CONTROL_SETTINGS).await.map(drop)
+    session.configure(SessionPurpose::Control).await
 }
 
 /// Takes ownership with a new epoch, and kills the sessions of all older owners. If the job was fenced out (`stop --fence`) or

@@ -48,7 +48,6 @@ pub(crate) async fn prepare(
 ) -> Result<PreparedTable, Error> {
     let server = session.flavor().server();
     let name = table.target_name().clone();
-    inspect::show_hidden_keys(session).await?;
     let current = inspect::definition(session, &name).await?.unwrap_or_default();
     if let Some(known) = known {
         require_no_marked_rows(session, known, table, &current).await?;

@@ -15,6 +15,7 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::FAILING_EXPRESSION;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
 use crate::mysql::sink::rows::load_data;
 use crate::mysql::sink::rows::packet::{Packet, PacketError};
@@ -32,37 +33,11 @@ const PACKET_STATEMENTS_MAX: usize = 16;
 pub(super) const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
 const EMPTY_ROWS: u64 = 50_000;
-/// The settings of a session that writes rows. Autocommit is off, so that rows are committed only together with the job's
-/// progress. The `sql_mode` is strict, but accepts zero dates and dates such as `2020-02-31`, which a source may contain. It also
-/// stores an explicit 0 in an `AUTO_INCREMENT` column unchanged. `CLIENT_FOUND_ROWS` is off, because an update that changes
-/// nothing must report 0 affected rows. The range optimizer settings ensure that a DELETE of 1,000 keys still uses the index. The
-/// 5 s timeouts make the server end the transaction and release its locks if the job's owner is frozen or gone. MariaDB's
-/// CHECK constraints are off, because a source may hold rows that violate them.
-const APPLY_SETTINGS: [&str; 15] = [
-    "innodb_lock_wait_timeout = 2",
-    "lock_wait_timeout = 10",
-    "autocommit = 0",
-    "foreign_key_checks = 0",
-    "check_constraint_checks = 0",
-    "unique_checks = 1",
-    "time_zone = '+00:00'",
-    "explicit_defaults_for_timestamp = ON",
-    "wait_timeout = 5",
-    "net_read_timeout = 5",
-    "net_write_timeout = 5",
-    "range_optimizer_max_mem_size = 0",
-    "eq_range_index_dive_limit = 0",
-    "group_concat_max_len = 1073741824",
-    "innodb_snapshot_isolation = OFF",
-];
-/// Operation name of a statement that changes one of `APPLY_SETTINGS` for the following statements.
+/// Operation name of a statement that changes a session variable for the following statements.
 pub(super) const CHANGES_SETTINGS: &str = "change of a session setting";
 /// Restores the settings after a `CHANGES_SETTINGS` statement, in case a failure skipped the statement that normally restores
 /// them.
 const RESTORE_SETTINGS: &str = "SET SESSION time_zone = '+00:00', foreign_key_checks = 0";
-/// The `sql_mode` in `APPLY_SETTINGS`.
-pub(crate) const STRICT: &str =
-    "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION'";
 
 /// Settings to apply after a format description event. That event leaves the session without a GTID for its next transaction, so
 /// `gtid_next` must be reset. The settings also make a duplicate row in a row event an error.
@@ -150,9 +125,7 @@ enum Role {
 impl ApplySession {
     pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let mut session = Session::connect_for_rows(spec).await?;
-        let settings = session.flavor().session_settings(&APPLY_SETTINGS);
-        let sql = format!("SET NAMES utf8mb4; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; {STRICT}; {settings}");
-        session.execute(sql).await?;
+        session.configure(SessionPurpose::WriteRows).await?;
         session.keep_alive();
         let limit: Option<u64> = session.first("SELECT @@max_allowed_packet").await?;
         let packet_bytes_max = limit.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(PACKET_BYTES);

@@ -313,7 +313,6 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
 
 /// Returns how an existing table differs from what the job needs; empty if it can be used.
 pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
-    inspect::show_hidden_keys(session).await?;
     let found = inspect::definition(session, &table.name).await?.unwrap_or_default();
     let wanted = session.flavor().stored_columns(&table.columns);
     let mut mismatches = compatibility::column_differences(&wanted, &Column::all(&found), &found.required_columns());

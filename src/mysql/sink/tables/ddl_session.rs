@@ -26,43 +26,14 @@ use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::{ACCEPT_ANY_DEFINITION, SessionPurpose};
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::registered_session;
 
-/// The session settings for peer's own statements. They include everything that `alter_as` sets, so that no setting leaks
-/// from one statement to the next.
-const OWN_SETTINGS: [&str; 13] = [
-    "sql_quote_show_create = ON",
-    "autocommit = 1",
-    "foreign_key_checks = 0",
-    "lock_wait_timeout = 10",
-    "innodb_lock_wait_timeout = 10",
-    "wait_timeout = 3600",
-    "time_zone = '+00:00'",
-    "timestamp = DEFAULT",
-    "explicit_defaults_for_timestamp = ON",
-    "lc_time_names = 'en_US'",
-    "auto_increment_increment = 1",
-    "auto_increment_offset = 1",
-    "check_constraint_checks = 0",
-];
-/// A non-strict `sql_mode`, because strict mode refuses duplicate ENUM labels and some defaults.
-const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 /// No value is changed silently, and zero dates are accepted.
 pub(crate) const LOSSLESS_MODE: u64 =
     sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
 
-/// Variables that make a server reject, extend or hide parts of a table definition. Each is paired with the value that disables
-/// this behaviour, because the source has already accepted the definition. Older servers lack some of these variables.
-const RELAXED_SETTINGS: [(&str, &str); 5] = [
-    ("sql_require_primary_key", "OFF"),
-    ("sql_generate_invisible_primary_key", "OFF"),
-    ("show_gipk_in_create_table_and_information_schema", "ON"),
-    ("innodb_strict_mode", "OFF"),
-    ("restrict_fk_on_non_standard_key", "OFF"),
-];
-/// The account lacks a privilege, here SESSION_VARIABLES_ADMIN.
-const ACCESS_DENIED: u16 = 1227;
 /// `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
 const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
 /// Maximum wait for an older session of the job to end after it was killed.
@@ -77,29 +48,13 @@ const CLEAR_DELAY: Duration = Duration::from_millis(100);
 
 /// Sets the session up for peer's own statements.
 pub(crate) async fn prepare(session: &mut Session) -> Result<(), Error> {
-    let settings = session.flavor().session_settings(&OWN_SETTINGS);
-    session.execute(format!("{settings}; SET NAMES utf8mb4")).await?;
+    session.configure(SessionPurpose::SchemaChange).await?;
     relax_checks(session).await
 }
 
-/// Configures the session to accept any table definition that the source has. Most of these variables require a privilege, so a
-/// variable is set only if its value differs. If the privilege is missing, the variable stays unchanged, and the server rejects
-/// only the definitions that depend on it.
+/// Configures the session to accept any table definition that the source has. It must not write rows until its strict mode is restored.
 pub(crate) async fn relax_checks(session: &mut Session) -> Result<(), Error> {
-    session.execute(LOOSE).await?;
-    let names: Vec<String> = RELAXED_SETTINGS.iter().map(|(name, _)| quote::text(name)).collect();
-    let sql = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
-    let found: Vec<(String, String)> = session.rows(sql).await?;
-    for (name, wanted) in RELAXED_SETTINGS {
-        if !found.iter().any(|(known, value)| known == name && value != wanted) {
-            continue;
-        }
-        match session.execute(format!("SET SESSION {name} = {wanted}")).await {
-            Err(error) if error.server_code() == Some(ACCESS_DENIED) => {}
-            outcome => drop(outcome?),
-        }
-    }
-    Ok(())
+    session.ensure_settings(ACCEPT_ANY_DEFINITION).await
 }
 
 /// Runs one DDL statement with peer's own settings, however long it takes, and retries after a lock wait timeout. `tables` lists
@@ -225,8 +180,6 @@ pub(crate) async fn alter_as(
             source.timestamp_us % 1_000_000
         ),
         format!("sql_mode = {}", source.sql_mode & session.flavor().mode_bits()),
-        // If the target has this ON globally, DROP PARTITION copies the table and keeps the partition's rows.
-        "old_alter_table = OFF".to_owned(),
     ];
     settings.extend(
         source

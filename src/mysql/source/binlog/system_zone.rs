@@ -17,13 +17,18 @@ const STEP_S: u32 = 30 * 24 * 3600;
 const LAST_S: u32 = 2_145_000_000;
 
 /// Sets the time zone of `source` to its UTC offset at the time of the statement `text`. If the offset varies, also records the offset
-/// at each date in the statement. Changes the time zone of `session`.
+/// at each date in the statement.
 pub(crate) async fn resolve(session: &mut Session, text: &[u8], source: &mut DdlSession) -> Result<(), Error> {
     let Some(name) = source.time_zone.as_ref().filter(|zone| !zone.starts_with(['+', '-'])) else {
         return Ok(());
     };
     let sql = format!("SET SESSION time_zone = {}", quote::text(name));
     session.execute(sql).await?;
+    read_offsets(session, text, source).await?;
+    session.execute("SET SESSION time_zone = '+00:00'").await.map(drop)
+}
+
+async fn read_offsets(session: &mut Session, text: &[u8], source: &mut DdlSession) -> Result<(), Error> {
     if let Some(offset) = fixed_offset(session).await? {
         source.time_zone = Some(offset);
         return Ok(());

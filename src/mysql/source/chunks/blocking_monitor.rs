@@ -89,14 +89,11 @@ pub(crate) struct Watchdog {
 impl Watchdog {
     /// Watches the connection `reading`. `await_blocked` must be called within a second.
     pub(crate) async fn arm(mut probing: Session, mut killing: Session, reading: u32) -> Result<Self, Error> {
-        let unlimited = probing
-            .flavor()
-            .session_settings(&["max_execution_time = 0", "max_statement_time = 0"]);
         let lock = format!("'peer_scan_{reading}'");
         let sql = format!("DO GET_LOCK({lock}, 0); SET SESSION wait_timeout = 1");
         probing.execute(sql).await?;
         // Only the result of the first statement is awaited.
-        let sql = format!("{unlimited}; DO GET_LOCK({lock}, 365 * 24 * 3600); KILL {reading}");
+        let sql = format!("DO 0; DO GET_LOCK({lock}, 365 * 24 * 3600); KILL {reading}");
         let arming = async |conn: &mut Conn| conn.query_iter(sql).await.map(drop);
         killing.with_timeout(killing.call_limit(), "GET_LOCK", arming).await?;
         Ok(Self {

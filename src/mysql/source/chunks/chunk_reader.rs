@@ -28,6 +28,7 @@ use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::server_load::ServerLoad;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
 use crate::mysql::source::chunks::blocking_monitor::BlockingMonitor;
 use crate::mysql::source::chunks::key_range;
@@ -241,13 +242,21 @@ impl ChunkReader {
     /// with NULL, which would make different rows look equal.
     pub async fn query(&mut self, table: &TableSchema, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
         const RESULT_TOO_LARGE: u16 = 1301;
+        const HIDDEN_WARNING: &str = "a result may have been truncated; set max_error_count above 0 to reveal the warning";
         let asking = async |conn: &mut Conn| {
             let rows = conn.exec(sql, ()).await?;
             if conn.get_warnings() > 0 {
                 let warnings: Vec<(String, u16, String)> = conn.query("SHOW WARNINGS").await?;
-                if let Some((_, code, message)) = warnings.into_iter().find(|(_, code, _)| *code == RESULT_TOO_LARGE) {
+                let hidden = warnings.is_empty().then(|| HIDDEN_WARNING.to_owned());
+                let listed = warnings.into_iter().find(|(_, code, _)| *code == RESULT_TOO_LARGE);
+                if let Some(message) = listed.map(|(_, _, message)| message).or(hidden) {
                     let state = "HY000".to_owned();
-                    return Err(ServerError { code, message, state }.into());
+                    return Err(ServerError {
+                        code: RESULT_TOO_LARGE,
+                        message,
+                        state,
+                    }
+                    .into());
                 }
             }
             Ok(rows)
@@ -482,7 +491,7 @@ async fn encode_rows(
 
 pub(super) async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
     let mut session = session::connect_for_rows(spec).await?;
-    canonical::prepare(&mut session).await?;
+    session.configure(SessionPurpose::ReadRows).await?;
     Ok(session)
 }
 

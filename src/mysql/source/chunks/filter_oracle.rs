@@ -13,10 +13,11 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId};
 use crate::mysql::error::Error;
+use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::source::session;
-use crate::mysql::{canonical, quote};
 
 /// Maximum rows per query.
 const ROWS_MAX: usize = 200;
@@ -88,7 +89,7 @@ impl FilterOracle {
     pub(super) async fn session(&mut self) -> Result<&mut Session, Error> {
         if self.session.is_none() {
             let mut session = session::connect_for_rows(&self.spec).await?;
-            canonical::prepare(&mut session).await?;
+            session.configure(SessionPurpose::ReadRows).await?;
             self.session = Some(session);
         }
         Ok(self.session.as_mut().expect("just made"))

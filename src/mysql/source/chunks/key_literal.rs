@@ -1,7 +1,7 @@
 //! The values of keys as SQL constants that compare exactly as their columns do.
 //!
 //! `key_range` compares these constants with indexed columns, and `key_oracle` compares them with each other. The session must be
-//! set up by `canonical::prepare`, which selects UTC and allows zero dates. To write rows, use `sink::rows::literal` instead.
+//! in UTC and allow zero dates. To write rows, use `sink::rows::literal` instead.
 
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, TableName};

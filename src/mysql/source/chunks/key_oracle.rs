@@ -17,9 +17,10 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::source::chunks::key_range::literals;
 use crate::mysql::source::session;
-use crate::mysql::{canonical, quote};
+use crate::mysql::quote;
 
 /// Comparisons per SELECT. They share one round trip, and the statement stays far below max_allowed_packet.
 const QUESTIONS_PER_QUERY: usize = 200;
@@ -166,7 +167,7 @@ impl KeyOracle {
     async fn session(&mut self) -> Result<&mut Session, Error> {
         if self.session.is_none() {
             let mut session = session::connect(&self.spec).await?;
-            canonical::prepare(&mut session).await?;
+            session.configure(SessionPurpose::ReadRows).await?;
             self.session = Some(session);
         }
         Ok(self.session.as_mut().expect("set above"))

@@ -154,8 +154,7 @@ impl ScanRequest {
             return Ok(None);
         }
         let mut lock = self.connect().await?;
-        lock.set(&["max_execution_time = 0", "max_statement_time = 0", "@asked = SYSDATE(6)"])
-            .await?;
+        lock.set(&["@asked = SYSDATE(6)"]).await?;
         let tables: Vec<String> = self.locked_tables.iter().map(quote::table).collect();
         let sql = format!(
             "LOCK TABLES {} READ; \

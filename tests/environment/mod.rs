@@ -1,0 +1,3 @@
+//! Ordinary servers as operators have them: with their own global settings, with legacy values, and with outages.
+
+mod session_settings;
