@@ -14,8 +14,7 @@ use peer::mysql::session_settings::SessionPurpose;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use support::cluster::TestCluster;
-use support::schema::TestSchema;
-use support::servers::{self, Server, servers};
+use support::servers::{self, Dialect, Server, servers};
 use support::target::database;
 
 fn submit(cluster: &TestCluster, name: &str, target: Server, start: &str, filter: &str) {
@@ -430,22 +429,31 @@ fn condition(dice: &mut Generator, depth: usize) -> String {
     }
 }
 
-async fn table(schema: &TestSchema, dice: &mut Generator, rows: usize) -> (TableSchema, Vec<Row>) {
-    let source = servers().source;
+async fn table(source: Server, dice: &mut Generator, rows: usize) -> (TableSchema, Vec<Row>) {
+    let dialect = source.dialect().await;
+    let columns = match dialect {
+        Dialect::MySql => COLUMNS.to_owned(),
+        Dialect::MySql57 => COLUMNS
+            .replace("0900_ai_ci", "unicode_520_ci")
+            .replace("0900_as_cs", "swedish_ci"),
+        Dialect::MariaDb => COLUMNS.replace("0900", "uca1400"),
+    };
     let mut conn = source.conn().await;
-    conn.query_drop("SET SESSION sql_mode = '', time_zone = '+00:00'")
-        .await
-        .unwrap();
-    conn.query_drop(format!("CREATE TABLE {}.t ({COLUMNS}) DEFAULT CHARSET utf8mb4", schema.base))
+    conn.query_drop(
+        "CREATE DATABASE oracle; SET SESSION sql_mode = '', time_zone = '+00:00' /*M! , check_constraint_checks = 0 */",
+    )
+    .await
+    .unwrap();
+    conn.query_drop(format!("CREATE TABLE oracle.t ({columns}) DEFAULT CHARSET utf8mb4"))
         .await
         .unwrap();
     let values: Vec<String> = (0..rows).map(|id| random_row(dice, id)).collect();
-    conn.query_drop(format!("INSERT INTO {}.t VALUES {}", schema.base, values.join(", ")))
+    conn.query_drop(format!("INSERT INTO oracle.t VALUES {}", values.join(", ")))
         .await
         .unwrap();
     conn.disconnect().await.unwrap();
     let mut session = Session::connect(&database(source)).await.unwrap();
-    let name = TableName::new(&schema.base, "t");
+    let name = TableName::new("oracle", "t");
     let table = inspect::tables(&mut session, &[name]).await.unwrap().remove(0);
     session.close().await;
     let mut reader = ChunkReader::open(&database(source)).await.unwrap();
@@ -458,30 +466,56 @@ async fn table(schema: &TestSchema, dice: &mut Generator, rows: usize) -> (Table
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
-async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
+async fn evaluator_agrees_with_mysql_5_7_on_random_filters() {
+    assert_evaluator_agrees(servers::start_series("5.7", "oracle", &[])).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn evaluator_agrees_with_mysql_8_0_on_random_filters() {
+    assert_evaluator_agrees(servers::start_series("8.0", "oracle", &[])).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn evaluator_agrees_with_mysql_9_7_on_random_filters() {
+    assert_evaluator_agrees(servers::start_series("9.7", "oracle", &[])).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn evaluator_agrees_with_mariadb_on_random_filters() {
+    assert_evaluator_agrees(servers::start_series("mariadb-11", "oracle", &[])).await;
+}
+
+async fn assert_evaluator_agrees(source: Server) {
     const FILTERS: u32 = 600;
     const ROW_COUNT: usize = 150;
     let seed = std::env::var("PEER_SEED")
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(20_261_121);
-    let (schema, mut dice) = (TestSchema::new("oracle").await, Generator(seed));
-    let (table, rows) = table(&schema, &mut dice, ROW_COUNT).await;
-    let mut session = Session::connect(&database(servers().source)).await.unwrap();
+    let mut dice = Generator(seed);
+    let (table, rows) = table(source, &mut dice, ROW_COUNT).await;
+    let mut session = Session::connect(&database(source)).await.unwrap();
     session.configure(SessionPurpose::ReadRows).await.unwrap();
-    let mut oracle = FilterOracle::new(database(servers().source));
+    let mut oracle = FilterOracle::new(database(source));
     let (mut accepted, mut alone, mut asked, mut stopped) = (0, 0, 0, 0);
     let mut wrong: Vec<String> = Vec::new();
     while accepted < FILTERS {
         let text = condition(&mut dice, 2);
         let Ok(filter) = RowFilter::new(&text, &table) else { continue };
         accepted += 1;
-        let as_written = format!("SELECT id FROM {}.t WHERE {text}", schema.base);
-        let canonical = format!("SELECT id FROM {}.t WHERE {}", schema.base, filter.sql());
+        let as_written = format!("SELECT id FROM oracle.t WHERE {text}");
+        let canonical = format!("SELECT id FROM oracle.t WHERE {}", filter.sql());
         // An overflow ends the statement on either side: nothing to compare.
-        let Ok(expected) = session.rows::<usize>(canonical.clone()).await else {
-            stopped += 1;
-            continue;
+        let expected = match session.rows::<usize>(canonical.clone()).await {
+            Ok(expected) => expected,
+            Err(error) => {
+                assert_ne!(error.server_code(), Some(1064), "invalid syntax: {canonical}");
+                stopped += 1;
+                continue;
+            }
         };
         let written = session.rows::<usize>(as_written.clone()).await;
         let written = written.unwrap_or_else(|error| panic!("{as_written}: {error}"));

@@ -17,10 +17,11 @@ use crate::core::apply::net_effect::{NetEffect, TableEffect};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::{Change, Row};
-use crate::core::table::schema::{SchemaId, TableName};
+use crate::core::table::schema::{Column, SchemaId, TableName};
 use crate::mysql::canonical::{self, RowEncoder};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::sink::conflicts::local_writes::ResolvedChange;
 use crate::mysql::sink::conflicts::row_display::{display, unreadable};
 use crate::mysql::sink::conflicts::stale_tables::Displacement;
@@ -40,6 +41,8 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const DUPLICATE: u16 = 1062;
 /// Error code when a row event does not find its row.
 const NOT_FOUND: u16 = 1032;
+/// Errors with which SQL refuses a value that a column can hold, such as a byte above 127 in an `ascii` column.
+const VALUE_REFUSED: [u16; 7] = [1264, 1265, 1292, 1300, 1366, 1416, 3854];
 
 /// The outcome of writing one change. Unless the change was applied, the write is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -300,8 +303,29 @@ impl RowWriter<'_> {
                 self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
                 self.run(self.sql.effect(effect, limits, check)?).await
             }
+            Err(error) => self.retry_as_event(error, effect, check).await,
             outcome => outcome,
         }
+    }
+
+    /// Writes an effect with row events, as the copy does, if SQL has refused one of its values. Otherwise returns `error`.
+    async fn retry_as_event(&mut self, error: Error, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
+        let is_refused = error.server_code().is_some_and(|code| VALUE_REFUSED.contains(&code));
+        let Some(events) = self.table.events.as_ref().filter(|_| is_refused) else {
+            return Err(error);
+        };
+        self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
+        // An event would also bypass a column that someone has narrowed on the target.
+        let current = inspect::definition(self.apply.session(), self.sql.name()).await?;
+        let Some(events) = current.and_then(|current| events.for_refused_values(&Column::all(&current))) else {
+            return Err(error);
+        };
+        let table = TargetTable {
+            events: Some(events.into()),
+            ..self.table.clone()
+        };
+        self.run(table.statements(effect, PREFER_SQL, self.apply.limits().row_by_row(), check)?)
+            .await
     }
 
     /// Writes an effect in a time zone in which its generated columns get the source's values (`rows::generated_zone`).
@@ -384,7 +408,10 @@ impl RowWriter<'_> {
         } else {
             // Use a dedicated statement, because the SQL generated for an effect omits updates whose before and after images are
             // identical.
-            self.run(vec![self.sql.overwrite(before, after, RowCheck::Key)?]).await?
+            match self.run(vec![self.sql.overwrite(before, after, RowCheck::Key)?]).await {
+                Ok(attempt) => attempt,
+                Err(error) => self.retry_as_event(error, &effect, RowCheck::Key).await?,
+            }
         };
         Ok(attempt == Attempt::Applied)
     }

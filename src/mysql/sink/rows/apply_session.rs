@@ -101,10 +101,10 @@ impl GroupFailure {
     }
 }
 
-/// Returns whether a statement must be sent in its own packet. This applies to row events, and to statements that affect an
-/// unknown number of rows, because those may take as long as all other statements together.
+/// Returns whether a statement must be sent in its own packet. This applies to row events, to statements whose warnings are checked,
+/// and to statements that affect an unknown number of rows, because those may take as long as all other statements together.
 fn needs_own_packet(statement: &CheckedStatement) -> bool {
-    is_row_event(statement) || (statement.expected == ANY_COUNT && statement.key.is_none())
+    is_row_event(statement) || statement.empty_enums > 0 || (statement.expected == ANY_COUNT && statement.key.is_none())
 }
 
 /// Returns the tables that the statements write with row events, each once.
@@ -309,6 +309,7 @@ impl ApplySession {
                     error: Some(failed.error),
                     found: None,
                 })?;
+            self.check_warnings(from, &statements[from]).await?;
             let wrong = counts
                 .iter()
                 .zip(&statements[from..to])
@@ -325,6 +326,30 @@ impl ApplySession {
         Ok(())
     }
 
+    /// Fails if IGNORE has hidden an error of the statement that has just run, and returns that error. The statement is not undone.
+    async fn check_warnings(&mut self, at: usize, statement: &CheckedStatement) -> Result<(), GroupFailure> {
+        const DATA_TRUNCATED: u16 = 1265;
+        if statement.empty_enums == 0 {
+            return Ok(());
+        }
+        // Unlike the list, the count is not limited by `max_error_count`.
+        let count: Option<usize> = self.session.first("SHOW COUNT(*) WARNINGS").await?;
+        if count.is_some_and(|count| count <= statement.empty_enums) {
+            return Ok(());
+        }
+        let warnings: Vec<(String, u16, String)> = self.session.rows("SHOW WARNINGS").await?;
+        let (code, message) = match warnings.iter().find(|(_, code, _)| *code != DATA_TRUNCATED) {
+            Some((_, code, message)) => (*code, message.clone()),
+            None => (DATA_TRUNCATED, warnings.iter().map(|(_, _, message)| message).join("; ")),
+        };
+        let error = Error::server(self.session.address().to_owned(), "row changes", code, message);
+        Err(GroupFailure::Statement {
+            at,
+            error: Some(error),
+            found: None,
+        })
+    }
+
     /// Runs a statement that does not fit in one packet.
     async fn execute_long(&mut self, at: usize, statement: &CheckedStatement) -> Result<(), GroupFailure> {
         let spilled = spill(&statement.sql, self.packet_bytes_max);
@@ -337,6 +362,7 @@ impl ApplySession {
         let failed = |error, found| GroupFailure::Statement { at, error, found };
         let counts = packet.run(&mut self.session, "row changes", ROWS_TIMEOUT).await;
         let count = counts.map_err(|PacketError { error, .. }| failed(Some(error), None))?[0];
+        self.check_warnings(at, statement).await?;
         if statement.expected != ANY_COUNT && count != statement.expected {
             return Err(failed(None, Some(count)));
         }

@@ -86,6 +86,8 @@ enum Usage {
     Necessary,
     /// Like `Necessary`, but also use events whenever they are faster than SQL.
     Preferred,
+    /// Use events for all changes that they can express.
+    Always,
 }
 
 /// Converts the row changes of one table to events.
@@ -186,13 +188,24 @@ impl RowEvents {
         }
     }
 
+    /// Returns a converter for values that SQL refuses. `current` holds the columns that the target has now. Returns `None` unless they
+    /// store values exactly as the source's do.
+    pub(crate) fn for_refused_values(&self, current: &[Column]) -> Option<Self> {
+        let events = Self::for_columns(&self.sql, current).filter(|events| events.usage >= Usage::Necessary)?;
+        Some(Self {
+            usage: Usage::Always,
+            zone: self.zone.clone(),
+            ..events
+        })
+    }
+
     pub fn table(&self) -> &Arc<GroupTable> {
         self.sql.table()
     }
 
     /// Returns whether all changes should be sent as events, however few there are.
     pub(crate) fn are_required(&self) -> bool {
-        self.usage >= Usage::Necessary && self.has_expressions
+        self.usage == Usage::Always || (self.usage >= Usage::Necessary && self.has_expressions)
     }
 
     pub(crate) fn zone(&self) -> Option<&GeneratedZone> {

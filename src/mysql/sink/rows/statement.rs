@@ -35,6 +35,8 @@ pub(crate) const DISJUNCTS_MAX: usize = 100;
 /// Maximum rows that `forbid` scans in a keyless table. The scan is repeated for each group, and is estimated to take a few
 /// milliseconds at this size.
 pub(crate) const KEYLESS_ROWS_MAX: usize = 10_000;
+/// ENUM error values after which a statement takes no more rows. The protocol counts at most 65,535 warnings.
+const EMPTY_ENUMS_MAX: usize = 1_000;
 /// Accepts any number of affected rows.
 pub const ANY_COUNT: u64 = u64::MAX;
 
@@ -64,6 +66,9 @@ pub struct CheckedStatement {
     pub operation: &'static str,
     /// The row's key, if the statement affects exactly one row.
     pub key: Option<String>,
+    /// The number of ENUM error values that the statement stores. If there are any, it has IGNORE, and raises one warning for each.
+    /// Any further warning is an error that IGNORE has hidden.
+    pub empty_enums: usize,
 }
 
 impl CheckedStatement {
@@ -75,6 +80,7 @@ impl CheckedStatement {
             table: Arc::clone(table),
             operation,
             key: None,
+            empty_enums: 0,
         }
     }
 }
@@ -255,9 +261,13 @@ impl TableSql {
         }
         let mut updated = Vec::new();
         let mut replaced = Vec::new();
+        let mut overwritten = Vec::new();
         for (before, after) in &effect.updates {
             if self.may_look_unchanged(before, after)? {
                 replaced.push(after)
+            } else if self.empty_enums(after)? > 0 {
+                // The warnings of a multi-row update cannot be counted, because some servers also warn about its syntax.
+                overwritten.push(self.overwrite(before, after, RowCheck::Key)?)
             } else {
                 updated.push(after)
             }
@@ -270,6 +280,7 @@ impl TableSql {
             statements.extend(self.lock(updated.iter().copied(), limits, check)?);
         }
         statements.extend(self.rows(updated.into_iter(), limits, &self.update)?);
+        statements.extend(overwritten);
         statements.extend(self.insert(replaced.into_iter().chain(&effect.inserts), limits)?);
         for (before, after) in kept {
             self.folded(before, after.as_ref(), check, &mut statements)?;
@@ -409,12 +420,12 @@ impl TableSql {
         let mut sql = String::new();
         let mut in_statement = 0;
         let mut key = None;
-        let mut was_ignored = false;
+        let mut empty_enums = 0;
         let rows_max = match form.row {
             RowSyntax::Whole | RowSyntax::Key => limits.rows,
             RowSyntax::KeyCondition | RowSyntax::Image => limits.rows.min(DISJUNCTS_MAX),
         };
-        let mut close = |sql: &mut String, in_statement: &mut usize, key: Option<String>| {
+        let mut close = |sql: &mut String, in_statement: &mut usize, key: Option<String>, empty_enums: usize| {
             if *in_statement > 0 {
                 sql.push_str(&form.tail);
                 statements.push(CheckedStatement {
@@ -423,6 +434,7 @@ impl TableSql {
                     table: Arc::clone(&self.table),
                     operation: form.operation,
                     key,
+                    empty_enums,
                 });
                 *in_statement = 0;
             }
@@ -435,12 +447,18 @@ impl TableSql {
                 // Include the key condition, so that the server finds the row through the index.
                 RowSyntax::Image => format!("({} AND {})", self.key_condition(row)?, self.exact_condition(row)?),
             };
-            let is_ignored = matches!(form.row, RowSyntax::Whole) && self.has_empty_enum(row)?;
-            let is_full = in_statement >= rows_max || sql.len() + text.len() + form.tail.len() > limits.bytes;
-            if is_full || is_ignored != was_ignored {
-                close(&mut sql, &mut in_statement, key.take());
+            let empty_in_row = match form.row {
+                RowSyntax::Whole => self.empty_enums(row)?,
+                RowSyntax::Key | RowSyntax::KeyCondition | RowSyntax::Image => 0,
+            };
+            let is_ignored = empty_in_row > 0;
+            let is_full = in_statement >= rows_max
+                || sql.len() + text.len() + form.tail.len() > limits.bytes
+                || empty_enums >= EMPTY_ENUMS_MAX;
+            if is_full || is_ignored != (empty_enums > 0) {
+                close(&mut sql, &mut in_statement, key.take(), std::mem::take(&mut empty_enums));
             }
-            was_ignored = is_ignored;
+            empty_enums += empty_in_row;
             match in_statement {
                 0 => sql.push_str(&with_ignore(&form.head, is_ignored)),
                 _ => sql.push_str(form.separator),
@@ -451,18 +469,18 @@ impl TableSql {
                 key = Some(self.key_text(row)?);
             }
         }
-        close(&mut sql, &mut in_statement, key.take());
+        close(&mut sql, &mut in_statement, key.take(), empty_enums);
         Ok(statements)
     }
 
-    /// Returns whether the row has the ENUM error value (number 0), which only a non-strict session can have written.
-    pub(super) fn has_empty_enum(&self, row: &Row) -> Result<bool, Error> {
+    /// Counts the ENUM error values (number 0) of a row, which only a non-strict session can have written.
+    fn empty_enums(&self, row: &Row) -> Result<usize, Error> {
         if self.enums.is_empty() {
-            return Ok(false);
+            return Ok(0);
         }
         let values = self.split(row)?;
-        let is_empty = |at: &usize| values[*at].is_some_and(|raw| raw.iter().all(|byte| *byte == 0));
-        Ok(self.enums.iter().any(is_empty))
+        let is_empty = |at: &&usize| values[**at].is_some_and(|raw| raw.iter().all(|byte| *byte == 0));
+        Ok(self.enums.iter().filter(is_empty).count())
     }
 
     /// Formats the given columns of a row as an SQL tuple, such as `(1,'a')`.

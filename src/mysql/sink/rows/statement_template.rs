@@ -28,7 +28,7 @@ pub(crate) enum RowSyntax {
 }
 
 /// Returns the start of the statement, with IGNORE after its first word if `is_ignored` is true. IGNORE allows the empty ENUM
-/// value to be stored. It also skips duplicate rows, but the row count check detects that.
+/// value to be stored. It also turns other errors into warnings; see `CheckedStatement::empty_enums`.
 pub(super) fn with_ignore(head: &str, is_ignored: bool) -> String {
     let (verb, rest) = head.split_at(6);
     format!("{verb}{}{rest}", if is_ignored { " IGNORE" } else { "" })

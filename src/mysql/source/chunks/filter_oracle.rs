@@ -129,8 +129,9 @@ pub(super) fn constant(column: &Column, raw: Option<&[u8]>) -> Result<String, Er
             format!("CAST('{text}' AS DECIMAL({precision}, {scale}))")
         }
         (Value::Decimal(text), _) => text,
-        (Value::Float(value), _) => format!("CAST({:e} AS FLOAT)", f64::from(value)),
-        (Value::Double(value), _) => format!("CAST({value:e} AS DOUBLE)"),
+        // A literal with an exponent is a DOUBLE, to which the server also widens a FLOAT. MySQL 5.7 cannot cast to either type.
+        (Value::Float(value), _) => format!("{:e}", f64::from(value)),
+        (Value::Double(value), _) => format!("{value:e}"),
         // A plain number compares like a YEAR here. The two differ only when compared with a one- or two-digit number, which the
         // server would expand to a year, and filters never contain such a comparison.
         (Value::Year(year), _) => format!("CAST({year} AS UNSIGNED)"),

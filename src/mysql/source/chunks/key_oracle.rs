@@ -15,12 +15,12 @@ use crate::core::schema::data_type::DataType;
 use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::source::chunks::key_range::literals;
 use crate::mysql::source::session;
-use crate::mysql::quote;
 
 /// Comparisons per SELECT. They share one round trip, and the statement stays far below max_allowed_packet.
 const QUESTIONS_PER_QUERY: usize = 200;

@@ -59,7 +59,7 @@ impl TableSql {
         };
         let set = self.known_assignments(before, after)?;
         if !set.is_empty() {
-            let mut update = self.update_one(&before.row, &row, &set, self.has_empty_enum(&after.row)?)?;
+            let mut update = self.update_one(&before.row, &row, &set, &after.row)?;
             if after.has_extra_columns(&self.table.layout) {
                 update.expected = ANY_COUNT;
             }
@@ -113,7 +113,7 @@ impl TableSql {
     pub(crate) fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
         let set = self.assignments(after)?;
         let row = self.row_condition(before, check)?;
-        self.update_one(before, &row, &set, self.has_empty_enum(after)?)
+        self.update_one(before, &row, &set, after)
     }
 
     /// Returns the statement that compares a row with the before image of a change. `None` for an insert, and for a keyless
@@ -130,8 +130,10 @@ impl TableSql {
     }
 
     fn insert_one(&self, after: &Row) -> Result<CheckedStatement, Error> {
-        let head = with_ignore(&self.insert.head, self.has_empty_enum(after)?);
-        self.single_row(format!("{head}{}", self.tuple(after, &self.written)?), "insert", after)
+        let empty_enums = self.empty_enums(after)?;
+        let head = with_ignore(&self.insert.head, empty_enums > 0);
+        let insert = self.single_row(format!("{head}{}", self.tuple(after, &self.written)?), "insert", after)?;
+        Ok(CheckedStatement { empty_enums, ..insert })
     }
 
     fn delete_one(&self, before: &Row, condition: &str) -> Result<CheckedStatement, Error> {
@@ -139,10 +141,12 @@ impl TableSql {
         self.single_row(sql, "delete", before)
     }
 
-    fn update_one(&self, before: &Row, condition: &str, set: &str, is_ignored: bool) -> Result<CheckedStatement, Error> {
-        let verb = with_ignore("UPDATE", is_ignored);
+    fn update_one(&self, before: &Row, condition: &str, set: &str, after: &Row) -> Result<CheckedStatement, Error> {
+        let empty_enums = self.empty_enums(after)?;
+        let verb = with_ignore("UPDATE", empty_enums > 0);
         let sql = format!("{verb} {} SET {set} WHERE {condition} LIMIT 1", self.name);
-        self.single_row(sql, "update", before)
+        let update = self.single_row(sql, "update", before)?;
+        Ok(CheckedStatement { empty_enums, ..update })
     }
 
     fn single_row(&self, sql: String, operation: &'static str, row: &Row) -> Result<CheckedStatement, Error> {
@@ -152,6 +156,7 @@ impl TableSql {
             table: Arc::clone(&self.table),
             operation,
             key: Some(self.key_text(row)?),
+            empty_enums: 0,
         })
     }
 

@@ -1,0 +1,98 @@
+//! Values that a source holds although strict SQL refuses them on the target. They arrive exactly, or the job stops.
+
+use std::time::Duration;
+
+use crate::support::cluster::TestCluster;
+use crate::support::servers::{self, servers};
+use crate::support::wait::until;
+
+const COLUMNS: &str = "e ENUM('a', 'b'), at TIMESTAMP NULL, plain VARCHAR(9) CHARSET ascii, wide VARCHAR(9) CHARSET utf8mb4";
+const TABLES: [&str; 3] = ["keyed", "keyless", "text_key"];
+
+/// Runs a statement without strict mode on each table, for which `{t}` stands.
+fn write(cluster: &TestCluster, sql: &str) {
+    for table in TABLES {
+        cluster.on_source(&["SET sql_mode = ''", &sql.replace("{t}", &format!("{{}}.{table}"))]);
+    }
+}
+
+fn await_same_bytes(cluster: &TestCluster) {
+    for table in TABLES {
+        let row = "CONCAT_WS(' ', id, e + 0, UNIX_TIMESTAMP(at), HEX(plain), HEX(wide))";
+        let sql = format!("SELECT GROUP_CONCAT({row} ORDER BY id) FROM {{}}.{table}");
+        let expected = cluster.text(&cluster.source, &sql);
+        until(&format!("{table} has {expected}"), Duration::from_secs(60), || {
+            let status = cluster.status();
+            assert!(status["failure"].is_null(), "{:#}", status["failure"]);
+            (status["caught_up"] == true && cluster.text(&servers().target, &sql) == expected).then_some(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn p1_stream_and_resync_accept_the_values_that_the_copy_accepts() {
+    servers::use_pair("mariadb-11", "8.4");
+    let cluster = TestCluster::builder("legacy").one_peer().build();
+    cluster.on_source(&[
+        &format!("CREATE TABLE {{}}.keyed (id INT PRIMARY KEY, {COLUMNS})"),
+        &format!("CREATE TABLE {{}}.keyless (id INT, {COLUMNS})"),
+        &format!("CREATE TABLE {{}}.text_key (id INT, {COLUMNS}, PRIMARY KEY (plain, id))"),
+    ]);
+    let insert_from = |first: u32| {
+        let rows = [
+            "'?', '2040-01-01', '', ''",
+            "'a', NULL, x'e9', ''",
+            "'?', NULL, x'ff41', x'eda080'",
+        ];
+        for (id, values) in (first..).zip(rows) {
+            write(&cluster, &format!("INSERT INTO {{t}} VALUES ({id}, {values})"));
+        }
+    };
+    insert_from(1);
+    cluster.submit_tables(&TABLES);
+    await_same_bytes(&cluster);
+
+    insert_from(11);
+    await_same_bytes(&cluster);
+    for sql in [
+        "UPDATE {t} SET e = '?', at = '2041-01-01' WHERE id IN (1, 2)",
+        "DELETE FROM {t} WHERE id IN (3, 12)",
+    ] {
+        write(&cluster, sql);
+        await_same_bytes(&cluster);
+    }
+
+    for table in TABLES {
+        cluster.on_target(&[
+            &format!("DELETE FROM {{}}.{table} WHERE id > 10"),
+            &format!("UPDATE {{}}.{table} SET at = NULL WHERE id = 2"),
+        ]);
+    }
+    cluster.cli(&["resync", "legacy", "--yes"]);
+    await_same_bytes(&cluster);
+    cluster.job_command("verify");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_invalid_enum_value_does_not_let_another_column_be_truncated() {
+    let columns = "id INT PRIMARY KEY, e ENUM('a'), v VARCHAR(9)";
+    let cluster = TestCluster::builder("ignored")
+        .tables(&["t"])
+        .columns(columns)
+        .one_peer()
+        .start();
+    cluster.on_source(&["SET sql_mode = ''", "INSERT INTO {}.t VALUES (1, '?', 'ok')"]);
+    cluster.await_rows(servers().target, "1ok");
+    cluster.on_target(&["ALTER TABLE {}.t MODIFY v VARCHAR(2)"]);
+    cluster.on_source(&["SET sql_mode = ''", "INSERT INTO {}.t VALUES (2, '?', 'too long')"]);
+    let status = cluster.await_status("the job stops", |status| {
+        assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
+        status["failure"].is_object()
+    });
+    assert!(
+        status["failure"]["text"].as_str().unwrap().contains("column 'v'"),
+        "{status:#}"
+    );
+}
