@@ -19,7 +19,6 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
 use crate::core::access::secret_policy::SecretUse;
 use crate::core::cutover::state::Cutover;
-use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, NodeId};
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::spec::{SourceSpec, Task};
@@ -135,7 +134,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
 }
 
 fn is_transient(error: &Error) -> bool {
-    error.is_connection_gone() || error.disposition() == Disposition::Retry
+    error.is_connection_gone() || error.disposition().is_transient()
 }
 
 struct WatchedJob {

@@ -22,7 +22,6 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets::fingerprint;
-use crate::core::disposition::Disposition;
 use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -311,7 +310,7 @@ impl Election<'_> {
                 if matches!(error, Error::UnprovenServer { .. }) {
                     return CommandError::failed(error.fault());
                 }
-                let may_pass = error.disposition() == Disposition::Retry || error.is_connection_gone();
+                let may_pass = error.disposition().is_transient() || error.is_connection_gone();
                 CommandError::new(
                     if may_pass {
                         CommandErrorKind::NotReady

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub enum Disposition {
     /// A transient error, such as a lost connection, a deadlock or a lock wait timeout. The same peer retries after a delay.
     Retry,
+    /// A server is down, offline, read-only or full. It is probed until it is back, which uses up no attempts.
+    Unavailable,
     /// This peer cannot run the task but another peer might, so the task moves.
     Replace,
     /// An error that needs an operator, such as bad configuration, a missing binlog or an unsupported schema. No peer retries.
@@ -19,6 +21,16 @@ pub enum Disposition {
 }
 
 impl Disposition {
+    /// Whether the same request may succeed later on this peer, without a change to the job or its accounts.
+    pub fn is_transient(self) -> bool {
+        matches!(self, Self::Retry | Self::Unavailable)
+    }
+
+    /// Whether another peer should get its turn immediately.
+    pub fn may_succeed_elsewhere(self) -> bool {
+        matches!(self, Self::Replace | Self::Unavailable)
+    }
+
     pub fn as_str(self) -> &'static str {
         self.into()
     }

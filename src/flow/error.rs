@@ -169,6 +169,11 @@ impl FlowError {
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::FirstStart(_) => Disposition::Fatal,
+            Self::Database(failure) if failure.disposition == Disposition::Unavailable => Disposition::Unavailable,
+            Self::Reported { report, .. } if report.class == Disposition::Unavailable => Disposition::Unavailable,
+            Self::Refused(_) if self.code() == ErrorCode::TargetReadOnly && self.is_fixable_on_server() => {
+                Disposition::Unavailable
+            }
             // Another peer may have the access that this one lacks, and each retry reads the secret again.
             error if error.is_fixable_on_server() => Disposition::Replace,
             Self::Database(failure) => failure.disposition,

@@ -176,7 +176,7 @@ impl KafkaError {
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Common(error) => error.disposition(),
-            Self::Client(ClientError::Unreachable(_)) => Disposition::Replace,
+            Self::Client(ClientError::Unreachable(_)) => Disposition::Unavailable,
             Self::Client(ClientError::Fenced(_) | ClientError::Uncertain(_)) => Disposition::Retry,
             _ => Disposition::Fatal,
         }

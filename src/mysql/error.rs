@@ -480,12 +480,12 @@ impl Error {
 
     pub fn disposition(&self) -> Disposition {
         match self {
-            Self::Unreachable { .. } | Self::Secret { .. } => Disposition::Replace,
+            Self::Unreachable { .. } | Self::Failover { .. } => Disposition::Unavailable,
+            Self::Secret { .. } => Disposition::Replace,
             Self::Lost { .. }
             | Self::TimedOut { .. }
             | Self::WrongPredecessor { .. }
             | Self::BrokenStream { .. }
-            | Self::Failover { .. }
             | Self::Waiting { .. } => Disposition::Retry,
             // These errors may resolve without intervention: another login refills the server's password cache, and TLS may be
             // restored.
@@ -690,23 +690,24 @@ const RIGHTS: [u16; 5] = [1044, 1142, 1143, 1227, 1370];
 /// Name of the operation that requests the binlog, as it appears in errors.
 pub(super) const REGISTER: &str = "registering as a replica";
 
-/// Login errors: 1045 and 1698 wrong password or plugin, 1820 and 1862 expired password, 3118 locked account, 3955 account
+/// Login errors: 1045 and 1698 wrong password or plugin, 1820 and 1862 expired password, 3118 and 4151 locked account, 3955 account
 /// locked after too many wrong passwords.
-const LOGIN_REFUSED: [u16; 6] = [1045, 1698, 1820, 1862, 3118, 3955];
+const LOGIN_REFUSED: [u16; 7] = [1045, 1698, 1820, 1862, 3118, 3955, 4151];
 
 /// Server errors after which the server closes the connection, including the network errors 1158 to 1161.
 const CONNECTION_ENDS: [u16; 12] = [1053, 1077, 1158, 1159, 1160, 1161, 1317, 1927, 2006, 2013, 3169, 4031];
 
 fn server_disposition(code: u16) -> Disposition {
     match code {
-        // Transient errors: 1040 and 1203 too many connections, 1205 lock wait timeout, 1213 deadlock,
-        // 1290/1836/1792/3100/3101 read-only or rejected by a hook (as during a switch), 3024 query time limit, 1021/1114
-        // disk or table full (until space is freed), 1037/1041/1135 out of memory or threads, 1180 failed commit, 1206 lock
-        // table full, 1226 account resource limit, 1637 out of undo slots, 3032 offline mode, 3168 server still starting.
-        1021 | 1037 | 1040 | 1041 | 1114 | 1135 | 1180 | 1203 | 1205 | 1206 | 1213 | 1226 | 1290 | 1637 | 1792 | 1836 => {
-            Disposition::Retry
-        }
-        1969 | 3024 | 3032 | 3100 | 3101 | 3168 => Disposition::Retry,
+        // 1021 and 1114 disk or table full, 1040, 1203 and 1226 a limit of the server or the account, 1135 out of threads.
+        1021 | 1040 | 1114 | 1135 | 1203 | 1226 => Disposition::Unavailable,
+        // 1047 Galera node not ready, 1053 shutting down, 3168 starting, 3032 offline mode, 3118 and 4151 account locked.
+        1047 | 1053 | 3032 | 3118 | 3168 | 4151 => Disposition::Unavailable,
+        // 1290, 1792 and 1836 read-only, 3100 Group Replication rejects writes.
+        1290 | 1792 | 1836 | 3100 => Disposition::Unavailable,
+        // 1037 and 1041 out of memory, 1180 and 3101 failed commit, 1205 lock wait timeout, 1206 lock table full, 1213 deadlock,
+        // 1637 out of undo slots, 1969 and 3024 time limit.
+        1037 | 1041 | 1180 | 1205 | 1206 | 1213 | 1637 | 1969 | 3024 | 3101 => Disposition::Retry,
         code if CONNECTION_ENDS.contains(&code) => Disposition::Retry,
         // The server rejects this host, but may accept another peer's host.
         1129 | 1130 => Disposition::Replace,
@@ -726,10 +727,13 @@ mod tests {
 
     #[test]
     fn server_errors_map_to_dispositions() {
-        for code in [1040, 1053, 1203, 1205, 1213, 2006, 2013] {
+        for code in [1040, 1053, 1203, 1290, 3032, 3118] {
+            assert_eq!(server(code).disposition(), Disposition::Unavailable, "{code}");
+        }
+        for code in [1205, 1213, 2006, 2013] {
             assert_eq!(server(code).disposition(), Disposition::Retry, "{code}");
         }
-        for code in [1045, 1129, 1130, 1698, 1820, 1862, 3118, 3955] {
+        for code in [1045, 1129, 1130, 1698, 1820, 1862, 3955] {
             assert_eq!(server(code).disposition(), Disposition::Replace, "{code}");
         }
         for code in [1044, 1049, 1142, 1227] {
@@ -738,12 +742,12 @@ mod tests {
     }
 
     #[test]
-    fn unreachable_moves_task_and_lost_fence_ends_it() {
+    fn unreachable_server_is_probed_and_lost_fence_ends_the_task() {
         let unreachable = Error::Unreachable {
             address: "h:1".into(),
             reason: "refused".into(),
         };
-        assert_eq!(unreachable.disposition(), Disposition::Replace);
+        assert_eq!(unreachable.disposition(), Disposition::Unavailable);
         let lost = Error::FenceLost {
             held: Epoch(3),
             found: Some(Epoch(4)),

@@ -638,12 +638,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_port_is_unreachable_and_moves_the_task() {
+    async fn closed_port_is_unreachable() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         drop(listener);
         let error = Session::connect(&spec(port)).await.unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
-        assert_eq!(error.disposition(), Disposition::Replace);
+        assert_eq!(error.disposition(), Disposition::Unavailable);
     }
 }

@@ -88,11 +88,12 @@ macro_rules! encode_inner {
 encode_inner!(NodeId, JobName, Incarnation, Epoch, SourceEpoch, Seq);
 
 /// New entries must be appended, because their indexes are sent on the wire.
-const DISPOSITIONS: [Disposition; 4] = [
+const DISPOSITIONS: [Disposition; 5] = [
     Disposition::Retry,
     Disposition::Replace,
     Disposition::Fatal,
     Disposition::Superseded,
+    Disposition::Unavailable,
 ];
 
 impl Encode for Disposition {
@@ -102,6 +103,7 @@ impl Encode for Disposition {
             Self::Replace => 1,
             Self::Fatal => 2,
             Self::Superseded => 3,
+            Self::Unavailable => 4,
         };
         number.encode(encoder)
     }

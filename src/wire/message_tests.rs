@@ -213,7 +213,7 @@ proptest! {
         for message in [SinkToSource::Credit { bytes: n[0] }, SinkToSource::Durable { executed: a.clone(), seq: n[1] }] {
             prop_assert_eq!(round_trip(&message), Ok(message));
         }
-        for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded] {
+        for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded, Disposition::Unavailable] {
             let report = Json::new(ErrorReport { text: a.clone().into(), ..report() });
             let message = SourceToSink::Failed { report, disposition };
             prop_assert_eq!(round_trip(&message), Ok(message));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use peer::core::disposition::Disposition;
 use peer::core::table::schema::TableName;
 use peer::mysql::activity::Process;
 use peer::mysql::error::Error;
@@ -237,7 +236,7 @@ async fn switched_mid_chunk(word: &str, columns: &str, rows: &[&str]) -> (CopyFi
 
 /// By its identity, or already by its certificate.
 fn is_of_another_server(error: &Error) -> bool {
-    error.disposition() == Disposition::Retry || error.code() == "PEER1310"
+    error.disposition().is_transient() || error.code() == "PEER1310"
 }
 
 #[tokio::test(flavor = "multi_thread")]

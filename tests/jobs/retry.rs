@@ -3,7 +3,6 @@
 
 use crate::support;
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -58,25 +57,29 @@ fn submit(cluster: &TestCluster, user: &str, flags: &[&str], edit: impl FnOnce(&
     cluster.cli(&[&["submit", file.as_str()], flags].concat());
 }
 
-fn closed_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+/// Lets every attempt to take the job's fence fail with this error number.
+fn break_fence(cluster: &TestCluster, error: u16) {
+    cluster.await_state("streaming");
+    let meta = &cluster.schema.meta;
+    cluster.on_target(&[&format!(
+        "CREATE TRIGGER {meta}.broken BEFORE UPDATE ON {meta}.fence FOR EACH ROW IF NEW.epoch <> OLD.epoch THEN \
+         SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {error}; END IF"
+    )]);
+    cluster.job_command("restart");
+}
+
+fn repair_fence(cluster: &TestCluster) {
+    cluster.on_target(&[&format!("DROP TRIGGER {}.broken", cluster.schema.meta)]);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn transient_error_is_retried_and_shown_on_every_peer() {
     let (mut cluster, user) = cluster_with_account("retry", 1);
-    let target = servers().target;
-    // Error 1226, which a retry may resolve.
-    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 1")]);
-    let opts = mysql_async::OptsBuilder::default()
-        .ip_or_hostname("127.0.0.1")
-        .tcp_port(target.port)
-        .user(Some(&user))
-        .pass(Some("right"));
-    let only_connection = cluster.runtime.block_on(mysql_async::Conn::new(opts)).unwrap();
     cluster.job.extra = "[restart]\nattempts = 40\ninterval = \"5 m\"\ndelay = \"300 ms\"\nmax_delay = \"2 s\"\n".into();
     submit(&cluster, &user, &[], str::to_owned);
+    // The lock table is full, which a retry may resolve.
+    break_fence(&cluster, 1206);
 
     let (owner, other) = (cluster.peers.peer("bj-1"), cluster.peers.peer("sh-1"));
     for asked in [owner, other] {
@@ -93,9 +96,9 @@ fn transient_error_is_retried_and_shown_on_every_peer() {
             "{seen:#}"
         );
         assert!(retry["next_in_ms"].as_u64() <= Some(2500), "{seen:#}");
-        assert!(retry["text"].as_str().unwrap().contains("max_user_connections"), "{seen:#}");
+        assert!(retry["text"].as_str().unwrap().contains("1206"), "{seen:#}");
         assert!(retry["code"].as_str().unwrap().starts_with("PEER13"), "{seen:#}");
-        assert!(seen["reason"].as_str().unwrap().contains("max_user_connections"), "{seen:#}");
+        assert!(seen["reason"].as_str().unwrap().contains("1206"), "{seen:#}");
     }
     let before = status(other, &cluster.job.name)["retries"][0]["attempts"].as_u64();
     await_status(other, &cluster.job.name, "one more attempt", |status| {
@@ -108,8 +111,7 @@ fn transient_error_is_retried_and_shown_on_every_peer() {
     });
     assert!(screen.contains("of 40 attempts"), "{screen}");
 
-    cluster.on_target(&[&format!("ALTER USER '{user}'@'%' WITH MAX_USER_CONNECTIONS 0")]);
-    cluster.runtime.block_on(only_connection.disconnect()).unwrap();
+    repair_fence(&cluster);
     let streaming = await_status(other, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"
     });
@@ -121,10 +123,9 @@ fn transient_error_is_retried_and_shown_on_every_peer() {
 fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     let (mut cluster, user) = cluster_with_account("moves", 2);
     cluster.job.extra = "[reschedule]\nunlimited = false\nattempts = 1\ninterval = \"10 m\"\n".into();
-    let target_port = format!("port = {}", servers().target.port);
-    submit(&cluster, &user, &[], |text| {
-        text.replace(&target_port, &format!("port = {}", closed_port()))
-    });
+    submit(&cluster, &user, &[], str::to_owned);
+    // Access is denied, which another peer might not be.
+    break_fence(&cluster, 1045);
     let asked = cluster.peers.peer("sh-1");
     let failed = await_status(asked, &cluster.job.name, "the job fails", |status| {
         status["state"] == "failed"
@@ -137,7 +138,7 @@ fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     );
     assert_eq!(
         (&failure["class"], &failure["code"]),
-        (&"replace".into(), &"PEER1301".into()),
+        (&"replace".into(), &"PEER1304".into()),
         "{failed:#}"
     );
     assert!(failure["moves"].as_u64() >= Some(1), "{failed:#}");
@@ -153,7 +154,7 @@ fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     );
     assert!(failed.get("retries").is_none(), "nothing is tried any more: {failed:#}");
 
-    submit(&cluster, &user, &["--update"], str::to_owned);
+    repair_fence(&cluster);
     asked.json(&["restart", &cluster.job.name]).unwrap();
     let running = await_status(asked, &cluster.job.name, "the job streams", |status| {
         status["state"] == "streaming"

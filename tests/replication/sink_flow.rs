@@ -396,7 +396,7 @@ async fn unresponsive_target_is_handed_to_another_peer() {
     source.send(&[txn(11, vec![added(11)])]).await;
     // Well before the 30 s that a commit may take.
     let error = harness.ended(Duration::from_secs(15)).await.expect_err("gives up");
-    assert_eq!(error.disposition(), Disposition::Replace, "{error}");
+    assert_eq!(error.disposition(), Disposition::Unavailable, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

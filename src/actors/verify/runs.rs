@@ -21,7 +21,6 @@ use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::check::overlap::Certainty;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::ddl::mask_guard;
-use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName, NodeId};
@@ -406,7 +405,7 @@ impl Verifications {
                         .await;
                     if !outcome
                         .as_ref()
-                        .is_err_and(|error| error.disposition() == Disposition::Replace)
+                        .is_err_and(|error| error.disposition().may_succeed_elsewhere())
                     {
                         break;
                     }

@@ -12,6 +12,7 @@ use crate::commands::text::{
 };
 use crate::commands::time_format::span;
 use crate::core::apply::commit_sizes::Sizes;
+use crate::core::disposition::Disposition;
 use crate::core::health::summary::JobPhase;
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
 use crate::core::job::task_report::RetryReport;
@@ -266,6 +267,9 @@ fn format_retry(view: &RetryReport) -> String {
         None => "now".to_owned(),
         Some(at) => format!("in {} at {at}", duration_ms(view.next_in_ms)),
     };
+    if view.error.class == Disposition::Unavailable {
+        return format!("on {} {when}, until the server is available", view.peer);
+    }
     let moves = match view.moves_max {
         Some(most) => format!("{} of {}", view.moves, plural(most.into(), "move")),
         None => plural(view.moves.into(), "move"),
@@ -629,7 +633,7 @@ mod tests {
     #[test]
     fn repeated_and_resolved_errors_are_summarized() {
         let error = ErrorReport {
-            class: crate::core::disposition::Disposition::Replace,
+            class: Disposition::Replace,
             repeated: Some(crate::core::job::status::ErrorRepetition {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),

@@ -94,7 +94,7 @@ impl Nomination {
     pub fn retry_status(&self, now: Duration) -> Option<RetryStatus> {
         let is_elsewhere = self.has_other_owner() && self.is_owner_alive;
         let is_here = self.runs && !self.is_failed && self.rank.is_some() && !is_elsewhere;
-        self.retry.status(now).filter(|_| is_here)
+        self.retry.status(now, self.is_only).filter(|_| is_here)
     }
 
     /// Returns the number of moves that counted toward the limit at the last failure.
@@ -292,6 +292,12 @@ impl Nomination {
                 return;
             }
             Disposition::Fatal => return self.fail(text, effects),
+            Disposition::Unavailable => {
+                // The server may be unavailable only to this peer.
+                self.release(effects);
+                self.retry.record_outage(now, random);
+                return effects.push(NominationEffect::PublishReason(text));
+            }
             Disposition::Retry | Disposition::Replace => {}
         }
         match self.retry.record_failure(disposition == Disposition::Retry, now, random) {
@@ -366,7 +372,7 @@ impl Nomination {
         } else {
             since + if self.is_only { Duration::ZERO } else { turn }
         };
-        if now < due.max(self.retry.not_before()) || self.hold.is_some() {
+        if now < due.max(self.retry.not_before(self.is_only)) || self.hold.is_some() {
             return;
         }
         if !self.has_other_owner() {

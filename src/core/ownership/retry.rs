@@ -1,16 +1,18 @@
 //! How often a failing task is retried on this peer, and when it should move to another peer.
 //!
-//! Implements `[restart]` in a job file. Delays double, by default from 1 s to 30 s. Once the allowed attempts are used up
-//! (by default, five in ten minutes), the peer avoids the task for a period that doubles from 30 s to 5 min, so that the
-//! next-ranked peer takes it. If this peer cannot run the task at all, it yields immediately, but for a shorter period,
-//! because no peer may be able to run it at the moment. `[reschedule]` determines whether the task may move at all; the moves
-//! of all peers are counted in the job's record. Pure: the caller passes `now` and a random number.
+//! Implements `[restart]` in a job file. Delays double, by default from 1 s to 30 s. Once the allowed attempts are used up (by default,
+//! five in ten minutes), the peer leaves the task to the other peers, if there are any, for a period that doubles from 30 s to 5 min.
+//! `[reschedule]` limits such moves, which are counted in the job's record. An unavailable server counts toward neither limit.
+//! Pure: the caller passes `now` and a random number.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::core::backoff::Backoff;
 use crate::core::job::policy::{Policy, RestartPolicy};
+
+/// How often an unavailable server is tried.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The initial period for which a peer avoids a task. Long enough for the next-ranked peer (1 s per rank) to acquire the fence; a
 /// guess.
@@ -19,11 +21,10 @@ pub(crate) const AVOID_MIN: Duration = Duration::from_secs(30);
 pub(crate) const AVOID_MAX: Duration = Duration::from_secs(300);
 
 /// The initial period for which a peer leaves a task to others when it cannot run the task itself. It is long enough for the
-/// next two peers in the ranking (1 s each) to try. If they fail too, the database itself is down, and the first peer whose
-/// retry succeeds runs the task.
+/// next two peers in the ranking (1 s each) to try.
 pub(crate) const MOVE_DELAY_MIN: Duration = Duration::from_secs(4);
-/// The maximum period for which a peer leaves a task to others when it cannot run the task itself. This bounds how long it
-/// takes to notice that a database is back after a long outage.
+/// The maximum period for which a peer leaves a task to others when it cannot run the task itself. It also applies without other peers,
+/// because a server may lock an account after repeated wrong passwords.
 pub(crate) const MOVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,10 @@ pub(crate) struct Retry {
     /// The moves by all peers that count toward the limit, as last seen in the job's record.
     moves_seen: u32,
     not_before: Duration,
+    /// Until when this peer leaves the task to others, if there are any.
+    avoided_until: Duration,
+    /// Whether the last attempt found a server unavailable.
+    is_probing: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +73,7 @@ impl Retry {
 
     /// Records a failure. `is_here` means that a retry on this peer may succeed.
     pub(crate) fn record_failure(&mut self, is_here: bool, now: Duration, random: u64) -> RetryAction {
+        self.is_probing = false;
         let restart = &self.policy.restart;
         let next = if is_here {
             self.attempts.record_failure(restart, now, random)
@@ -81,11 +87,24 @@ impl Retry {
             }
             RetryAction::Move(wait) => {
                 self.moves_seen = self.moves_seen.saturating_add(1);
-                self.not_before = now + wait;
+                self.avoided_until = now + wait;
+                self.not_before = now
+                    + if is_here {
+                        wait.min(restart.delay(restart.attempts.saturating_add(1)))
+                    } else {
+                        wait
+                    };
             }
             RetryAction::Fail => {}
         }
         next
+    }
+
+    /// Records that a server is unavailable, and schedules the next probe.
+    pub(crate) fn record_outage(&mut self, now: Duration, random: u64) {
+        self.is_probing = true;
+        self.not_before = now + jittered(PROBE_INTERVAL, random);
+        self.avoided_until = Duration::ZERO;
     }
 
     /// Records how long the task ran, if it had acquired the fence before it ended.
@@ -97,11 +116,17 @@ impl Retry {
     pub(crate) fn reset(&mut self) {
         self.attempts.reset();
         self.not_before = Duration::ZERO;
+        self.avoided_until = Duration::ZERO;
+        self.is_probing = false;
     }
 
-    /// Returns the earliest time of the next attempt.
-    pub(crate) fn not_before(&self) -> Duration {
-        self.not_before
+    /// Returns the earliest time of the next attempt. `is_only` means that no other peer is eligible for the task.
+    pub(crate) fn not_before(&self, is_only: bool) -> Duration {
+        if is_only {
+            self.not_before
+        } else {
+            self.not_before.max(self.avoided_until)
+        }
     }
 
     /// Whether moves are limited, and therefore counted in the job's record.
@@ -124,7 +149,7 @@ impl Retry {
     }
 
     /// Returns the current retry status; `None` if nothing has failed since the last reset.
-    pub(crate) fn status(&self, now: Duration) -> Option<RetryStatus> {
+    pub(crate) fn status(&self, now: Duration, is_only: bool) -> Option<RetryStatus> {
         let moves_max = self.policy.reschedule.attempts;
         let standing = RetryStatus {
             attempts: self.attempts.failures(&self.policy.restart, now),
@@ -135,9 +160,9 @@ impl Retry {
                 self.attempts.moves
             },
             moves_max,
-            due: self.not_before,
+            due: self.not_before(is_only),
         };
-        (standing.attempts > 0 || self.attempts.moves > 0).then_some(standing)
+        (self.is_probing || standing.attempts > 0 || self.attempts.moves > 0).then_some(standing)
     }
 }
 
@@ -263,6 +288,25 @@ mod tests {
         for n in 0..50 {
             assert_eq!(attempts.record_failure(&policy, s(n * 601), 0), RetryAction::Again(s(1)));
         }
+    }
+
+    #[test]
+    fn outage_of_any_length_uses_up_no_attempt() {
+        let mut retry = Retry::default();
+        for now in (0..1000).map(s) {
+            retry.record_outage(now, 0);
+            let status = retry.status(now, false).expect("the next probe is shown");
+            assert_eq!((status.attempts, status.moves, status.due), (0, 0, now + PROBE_INTERVAL));
+        }
+    }
+
+    #[test]
+    fn only_eligible_peer_does_not_wait_for_others() {
+        let mut retry = Retry::default();
+        for _ in 0..30 {
+            retry.record_failure(true, s(0), 0);
+        }
+        assert_eq!([true, false].map(|is_only| retry.not_before(is_only)), [s(30), AVOID_MAX]);
     }
 
     #[test]

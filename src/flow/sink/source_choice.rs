@@ -12,6 +12,7 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::ownership::crash_backoff::{DEATH_AFTER_MAX, delay_after};
+use crate::core::ownership::retry::PROBE_INTERVAL;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{ChooseSource, SourcePeer};
 
@@ -87,7 +88,9 @@ impl SourceChoice {
         // during that time, so the backoff must not be reset.
         let is_waiting = matches!(error, FlowError::Reported { report, .. } if report.code == ErrorCode::WaitingForTransaction);
         let is_good = !is_waiting && self.chosen_at.is_some_and(|at| at.elapsed() >= GOOD_AFTER);
-        let pause_max = if is_waiting || error.is_fixable_on_server() {
+        let pause_max = if error.disposition() == Disposition::Unavailable {
+            PROBE_INTERVAL
+        } else if is_waiting || error.is_fixable_on_server() {
             REFUSED_DELAY_MAX
         } else {
             DELAY_MAX
@@ -99,7 +102,7 @@ impl SourceChoice {
         self.failures.push(Failure {
             node: node.clone(),
             at: Instant::now(),
-            is_replace: error.disposition() == Disposition::Replace,
+            is_replace: error.disposition().may_succeed_elsewhere(),
             pause,
         });
     }

@@ -262,7 +262,7 @@ async fn run_as_owner<S: Sink>(
         last_commit = Some((sink.server_id().to_owned(), sink.progress().seq));
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
-            Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
+            disposition if disposition.is_transient() && matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.request.job, epoch = epoch.0, %error, "target failed, acquiring it again");
                 meter.set_stalled(None, error.message(), Some(error.code()));
                 sink.close().await;
