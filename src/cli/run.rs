@@ -171,7 +171,9 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     } else {
         terminal::print(&answer.text(WIDTH_DEFAULT));
     }
-    Ok(exit_code(&answer))
+    // A stopped comparison has no verdict, but the command has done what it was asked to do.
+    let is_stop = matches!(&command, Command::Verify(verify) if verify.stop);
+    Ok(if is_stop { 0 } else { exit_code(&answer) })
 }
 
 /// Returns the exit code for an answer, and prints its faults if it reports a failure.

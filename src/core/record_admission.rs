@@ -8,8 +8,8 @@ use serde::Deserialize;
 
 use crate::core::alert::delivery::DeliveryReceipt;
 use crate::core::alert::incident::{Incident, IncidentDismissal};
+use crate::core::alert::open_findings::OpenFindings;
 use crate::core::alert::settings::AlertSettings;
-use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, SourceViolation};
 use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::record::{Dot, JobRecord};
@@ -70,7 +70,7 @@ pub(crate) fn validate(record: &JobRecord, now_us: u64) -> Result<(), String> {
     let registers = [
         is_valid::<DatabaseGroup>,
         is_valid::<ResolveRequest>,
-        is_valid::<VerifyVerdict>,
+        is_valid::<OpenFindings>,
         is_valid::<Incident>,
         is_valid::<IncidentDismissal>,
         is_valid::<AlertSettings>,

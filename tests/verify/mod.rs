@@ -2,3 +2,4 @@
 
 mod command;
 mod evidence;
+mod verdict;

@@ -13,6 +13,7 @@ use crate::core::inventory::{Inventory, ItemName, ItemOutcome, ItemResult, defin
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::redactable;
 use crate::core::verify::report::{VerifyReport, VerifyRequest};
+use crate::core::verify::verdict::Verdict;
 
 /// The source and the target of a cut-over, as the readiness check found them.
 pub(super) struct ServerPair<'a> {
@@ -227,7 +228,7 @@ async fn is_copy(object: &ServerObject, original: &mut RemoteServer<'_>, copy: &
     Ok(copy.ask(&ServerCommand::Compare(definition)).await?.has_same_definition)
 }
 
-/// Runs `peer verify`, continuing even if the sink moves to another peer. Returns the report if no differences were found.
+/// Runs `peer verify`, continuing even if the sink moves to another peer. Returns the report if its verdict is "equal".
 pub(super) async fn compare(
     peer: &PeerHandle,
     spec: &JobSpec,
@@ -242,28 +243,37 @@ pub(super) async fn compare(
     };
     let job = &spec.name;
     let report = peer.verifications().complete(peer, job, whole).await?;
-    let definition = report
-        .tables
-        .iter()
-        .find_map(|table| Some(format!("{}: {}", table.source, table.definition_differences.first()?).into()));
-    let failure = report
-        .reason
-        .clone()
-        .or(definition)
-        .or_else(|| report.tables.iter().find_map(|table| table.failure.clone()));
-    match failure.or((report.differences() > 0).then(|| format!("{} rows differ", report.differences()).into())) {
-        None => Ok(report),
-        Some(found) => {
-            let fix = format!(
-                "run `peer verify {job} --show` for details. Correct table definitions on the target, and repair rows with \
-                 `--repair apply`"
-            );
-            Err(switch_refused(
-                job,
-                found,
-                "identical tables on the source and the target",
-                fix,
-            ))
+    let details = format!("run `peer verify {job} --show` for details");
+    let (found, fix) = match Verdict::of_report(&report) {
+        Verdict::Equal => return Ok(report),
+        Verdict::Different => {
+            let definition = report
+                .tables
+                .iter()
+                .find_map(|table| Some(format!("{}: {}", table.source, table.definition_differences.first()?)));
+            (
+                definition
+                    .unwrap_or_else(|| format!("{} rows differ", report.differences()))
+                    .into(),
+                format!("{details}. Correct table definitions on the target, and repair rows with `--repair apply`"),
+            )
         }
-    }
+        Verdict::NotCompared => {
+            let table = report.tables_with(Verdict::NotCompared).next();
+            let name = table.map_or("the job", |table| &table.source);
+            (
+                report
+                    .reason
+                    .clone()
+                    .unwrap_or_else(|| format!("{name} could not be compared completely").into()),
+                format!("{details}. To switch without comparing rows, add `--no-verify`"),
+            )
+        }
+    };
+    Err(switch_refused(
+        job,
+        found,
+        "identical tables on the source and the target",
+        fix,
+    ))
 }

@@ -18,10 +18,10 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::actors::verify::runs::{Verifications, applied, begin, recopy_detector, sink_status, spec_of};
+use crate::actors::verify::findings;
+use crate::actors::verify::runs::{Verifications, applied, begin, recopy_detector, spec_of};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::job::status::SinkPhase;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::stream::progress::CopyRow;
@@ -54,7 +54,8 @@ const RATE_MIN: u64 = 10;
 /// Maximum number of differing rows that are tracked.
 const DIFFERING_MAX: usize = 10_000;
 
-/// Runs continuous verification for each job that enables it and whose sink runs on this peer, until `stop` is cancelled.
+/// Runs continuous verification for each job that enables it and whose sink runs on this peer, until `stop` is cancelled. For all
+/// jobs of this peer, it also closes the findings of tables that have been resynchronized.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut running: HashMap<JobId, (u64, AbortOnDropHandle<()>)> = HashMap::new();
     let mut polls = ticker(POLL_INTERVAL);
@@ -64,6 +65,9 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             _ = polls.tick() => {}
         }
         let jobs = peer.me().verify_feeds().jobs();
+        for job in &jobs {
+            findings::close_resynchronized(&peer, job).await;
+        }
         let wanted: BTreeMap<JobId, u64> = jobs
             .into_iter()
             .filter_map(|job| version_to_verify(&peer, &job).map(|version| (job, version)))
@@ -134,6 +138,9 @@ impl ContinuousVerifier {
         let mut polls = ticker(POLL_INTERVAL);
         loop {
             polls.tick().await;
+            if findings::current(&self.peer, &self.job).verdict().is_none() {
+                self.known.send_modify(KnownResults::resolve_last_pass);
+            }
             let now_ms = self.peer.wall_ms();
             self.update_report(|report| self.known.borrow().copy_into(report, now_ms));
         }
@@ -147,8 +154,7 @@ impl ContinuousVerifier {
 
     /// Returns whether the job is streaming. Nothing is compared while the job is copying or stalled.
     async fn is_streaming(&self) -> bool {
-        let status = sink_status(&self.peer, &self.job.name).await;
-        status.is_some_and(|status| status.phase == SinkPhase::Streaming)
+        findings::has_copied(&self.peer, &self.job, &self.spec.scope()).await == Some(true)
     }
 
     fn args(&self, tables: Vec<Arc<TableSchema>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
@@ -390,6 +396,7 @@ impl ContinuousVerifier {
     /// Stores and publishes the result of `state.pass`.
     async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
+        findings::record(&self.peer, &self.job, &state.pass).await;
         let result = PassResult::new(&state.pass, self.peer.now_rfc3339(), self.peer.wall_ms());
         info!(
             job = %self.job,

@@ -1,5 +1,6 @@
 //! Runs `peer verify` and continuous verification on the peer of a job's sink.
 
 pub(crate) mod continuous;
+mod findings;
 mod repair;
 pub(crate) mod runs;

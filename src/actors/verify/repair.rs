@@ -8,9 +8,11 @@ use tokio::time::sleep;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::verify::findings;
 use crate::core::ids::JobId;
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::{TableResult, VerifyReport};
+use crate::core::verify::verdict::Verdict;
 use crate::flow::error::FlowError;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::verify::comparison::{self, VerifyArgs};
@@ -24,15 +26,14 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut args: VerifyArgs) -> Result<(), FlowError> {
     let report = args.report.clone();
     let first = report.borrow().clone();
-    let differs = |result: &TableResult| {
-        result.differences > result.repaired || !result.definition_differences.is_empty() || result.failure.is_some()
-    };
+    let differs =
+        |result: &TableResult| Verdict::of_table(result, &first.order) == Verdict::Different || result.failure.is_some();
     let wrong: Vec<usize> = (0..args.tables.len()).filter(|at| differs(&first.tables[*at])).collect();
     if wrong.is_empty() {
         return Ok(());
     }
     let names: Vec<TableName> = wrong.iter().map(|at| args.tables[*at].name.clone()).collect();
-    resync(peer, job, names.clone()).await?;
+    let resync_version = resync(peer, job, names.clone()).await?;
 
     let (tables, _) = target.tables(job).await?;
     let current = |name: &TableName| tables.iter().find(|table| table.name == *name).cloned().map(Into::into);
@@ -50,6 +51,7 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut 
     let second = args.report.subscribe();
     comparison::run(args).await?;
     report.send_modify(|report| {
+        report.resync_version = resync_version;
         for (at, after) in wrong.into_iter().zip(second.borrow().tables.iter().cloned()) {
             let result = &mut report.tables[at];
             result.differences = result.differences.max(after.differences);
@@ -64,8 +66,8 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut 
     Ok(())
 }
 
-/// Requests a resynchronization of these tables, and waits until it has ended.
-async fn resync(peer: &PeerHandle, job: &JobId, tables: Vec<TableName>) -> Result<(), FlowError> {
+/// Requests a resynchronization of these tables, and waits until it has ended. Returns the job version of the request.
+async fn resync(peer: &PeerHandle, job: &JobId, tables: Vec<TableName>) -> Result<u64, FlowError> {
     const REFUSED: FlowError = FlowError::Ended("the target was being repaired, because the job's definition cannot be changed");
     const STOPPED: FlowError = FlowError::Ended("the target was being repaired, because the job no longer runs on this peer");
     let requested = peer.jobs().change(&job.name, JobTableChange::Resync(tables)).await;
@@ -73,10 +75,9 @@ async fn resync(peer: &PeerHandle, job: &JobId, tables: Vec<TableName>) -> Resul
     loop {
         sleep(STATUS_INTERVAL).await;
         let spec = peer.record(&job.name).and_then(|record| record.job_spec()).ok_or(STOPPED)?;
-        let report = peer.reports().ask(&job.name, peer.node()).await;
-        let sink = report.and_then(|report| report.sink).ok_or(STOPPED)?;
-        if sink.has_copied(&spec.scope()) {
-            return Ok(());
+        let scope = spec.scope();
+        if findings::has_copied(peer, job, &scope).await.ok_or(STOPPED)? {
+            return Ok(scope.resync_version());
         }
     }
 }

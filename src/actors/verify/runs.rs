@@ -16,8 +16,7 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
-use crate::actors::verify::repair;
-use crate::core::alert::verdict::VerifyVerdict;
+use crate::actors::verify::{findings, repair};
 use crate::core::check::overlap::Certainty;
 use crate::core::check::overlap::JobTableInfo;
 use crate::core::ddl::mask_guard;
@@ -25,7 +24,6 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName, NodeId};
 use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::register::Register;
 use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, MysqlSink, Task, address};
 use crate::core::job::status::SinkStatus;
 use crate::core::member::require_link;
@@ -36,6 +34,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::report::ExtraRows;
 use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
 use crate::core::verify::request::{ROWS_MAX, RowsRequest, RowsResponse, query_timeout};
+use crate::core::verify::verdict::Verdict;
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
@@ -67,6 +66,7 @@ pub struct Verifications {
     reports: Arc<Mutex<BTreeMap<JobId, Comparison>>>,
     /// Locked while a comparison is being started, so that concurrent requests start only one.
     starting: Arc<tokio::sync::Mutex<()>>,
+    findings: Arc<tokio::sync::Mutex<()>>,
     digesters: DigesterPool,
 }
 
@@ -181,6 +181,11 @@ impl Verifications {
         let record = peer.record(job).ok_or_else(|| not_running(job))?;
         let report = Json::new(self.handle_locally(peer, &record, order).await?);
         Ok(Response::Verified(report))
+    }
+
+    /// Serializes the changes of `findings`, so that none is lost.
+    pub(super) async fn lock_findings(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.findings.lock().await
     }
 
     pub(super) fn digesters(&self) -> DigesterPool {
@@ -368,15 +373,12 @@ impl Verifications {
         let peer = peer.clone();
         tokio::spawn(async move {
             let ended = sender.subscribe();
-            if run(peer.clone(), &job, args, target, sender, stop).await {
+            if run(peer.clone(), &job, args, target, sender, stop, is_preview).await {
                 // The report is saved on the target and later requests read it from there, so drop the copy in memory.
                 known
                     .reports
                     .lock()
                     .retain(|_, comparison| !comparison.report.same_channel(&ended));
-            }
-            if !is_preview {
-                publish_verdict(&peer, &job, &ended).await;
             }
         });
         Ok(report)
@@ -564,13 +566,18 @@ pub(super) async fn begin(
     let shared = target.shared_tables(job).await.map_err(|error| error.fault())?;
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
+    let scope = spec.scope();
+    // A resync that is still running comes after this comparison.
+    let is_resyncing = findings::has_copied(peer, job, &scope).await == Some(false);
+    let resync_version = scope.resync_version().saturating_sub(is_resyncing.into());
     let resumed = before.filter(|before| !before.is_done && before.order == order);
     let results = tables.iter().map(|table| {
         let name = table.name.to_string();
         let known = resumed
             .iter()
+            .filter(|before| !scope.has_resync_after(&name, before.resync_version))
             .flat_map(|before| &before.tables)
-            .find(|known| known.source == name);
+            .find(|known| known.source == name && !(known.is_done && known.failure.is_some()));
         let is_copied = copy.iter().all(|row| row.table != table.name || row.is_complete());
         let target = table.target_name();
         let siblings = shards[target].iter().filter(|(other, _)| *other != table.name);
@@ -588,7 +595,7 @@ pub(super) async fn begin(
         };
         TableResult {
             target: table.on_target().name.to_string(),
-            left_out: exclusion_reason(table, is_copied, extra_rows).map(str::to_owned),
+            left_out: exclusion_reason(table, is_copied, extra_rows, &order).map(str::to_owned),
             extra_rows,
             source: name,
             failure: None,
@@ -598,6 +605,7 @@ pub(super) async fn begin(
     let report = VerifyReport {
         peer: peer.name().to_owned(),
         tables: results.collect(),
+        resync_version,
         started_at: resumed
             .as_ref()
             .map_or_else(|| peer.now_rfc3339(), |before| before.started_at.clone()),
@@ -620,9 +628,16 @@ fn small_tables(tables: &[Arc<TableSchema>], copy: &[CopyRow], report: &VerifyRe
 }
 
 /// Returns why a table is excluded from the comparison, or `None` if its rows must match.
-fn exclusion_reason(table: &TableSchema, is_copied: bool, extra_rows: ExtraRows) -> Option<&'static str> {
+fn exclusion_reason(
+    table: &TableSchema,
+    is_copied: bool,
+    extra_rows: ExtraRows,
+    request: &VerifyRequest,
+) -> Option<&'static str> {
     if !is_copied {
         Some("the table is still being copied")
+    } else if request.definitions_only {
+        None
     } else if skips_writes(table) {
         Some("the job skips inserts or updates (filter.skip)")
     } else if extra_rows == ExtraRows::None && table.key.is_none() {
@@ -632,7 +647,7 @@ fn exclusion_reason(table: &TableSchema, is_copied: bool, extra_rows: ExtraRows)
     }
 }
 
-/// Runs the comparison. Returns whether its final report was saved on the target.
+/// Runs the comparison, and records its findings unless it is a preview. Returns whether its final report was saved on the target.
 async fn run(
     peer: PeerHandle,
     job: &JobId,
@@ -640,6 +655,7 @@ async fn run(
     target: Ownership,
     report: watch::Sender<VerifyReport>,
     stop: CancellationToken,
+    is_preview: bool,
 ) -> bool {
     // `started_at` is `None` for a resumed comparison, because its first rows were read at an unknown time before the
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
@@ -675,8 +691,16 @@ async fn run(
         reason: ended.as_ref().err().map(FlowError::message),
         ..report.borrow().clone()
     };
+    if !is_preview {
+        findings::record(&peer, job, &last).await;
+    }
     if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().get(job), started_at)
-        && last.proves_equal()
+        && last.is_full_pass()
+        && Verdict::of_report(&last) != Verdict::Different
+        && last
+            .tables
+            .iter()
+            .all(|table| table.is_complete() || table.left_out.is_some())
     {
         feed.offer_full_report(last.clone(), started_at);
     }
@@ -691,17 +715,6 @@ async fn run(
         Err(error) => warn!(job = %job, rows, differences, %error, "comparison ended early; `peer verify` resumes it"),
     }
     is_kept
-}
-
-/// Publishes the result of a comparison to the job table, for the alert rules.
-async fn publish_verdict(peer: &PeerHandle, job: &JobId, report: &watch::Receiver<VerifyReport>) {
-    let last = peer.jobs().view().get(&job.name).and_then(|record| VerifyVerdict::of(record));
-    let Some(verdict) = last.unwrap_or_default().after(&report.borrow()) else {
-        return;
-    };
-    if let Err(error) = peer.jobs().publish(&job.name, verdict.write(job.incarnation)).await {
-        warn!(job = %job, %error, "cannot record the comparison result for alerts");
-    }
 }
 
 /// Saves the report on the target, and returns whether that succeeded.
@@ -766,7 +779,7 @@ pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyR
 }
 
 /// Returns the status of the job's sink on this peer, or `None` if it does not run here.
-pub(super) async fn sink_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
+async fn sink_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
     peer.reports().ask(job, peer.node()).await?.sink
 }
 

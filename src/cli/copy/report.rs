@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::commands::text::{WIDTH_DEFAULT, plural, table};
 use crate::core::inventory::{Inventory, InventoryItem, ItemKind, ItemOutcome};
 use crate::core::verify::report::VerifyReport;
+use crate::core::verify::verdict::Verdict;
 
 /// What a run has found, in addition to the outcomes in its inventory.
 #[derive(Debug, Default)]
@@ -19,7 +20,8 @@ pub(super) struct CopyResult {
 impl CopyResult {
     /// Whether every item is verified or excluded, and the source has not changed since the run began.
     pub(super) fn is_equal(&self, inventory: &Inventory) -> bool {
-        inventory.is_complete() && !self.is_source_written
+        let is_equal = |report| Verdict::of_report(report) == Verdict::Equal;
+        inventory.is_complete() && !self.is_source_written && self.comparison.as_ref().is_none_or(is_equal)
     }
 
     pub(super) fn json(&self, inventory: &Inventory) -> Value {

@@ -21,7 +21,7 @@ use crate::cli::watch;
 use crate::commands::ResponseText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::status::StatusView;
-use crate::commands::inspect::verify::{VerifyView, verdict};
+use crate::commands::inspect::verify::{VerifyView, describe_result};
 use crate::commands::job::check;
 use crate::commands::text::{WIDTH_DEFAULT, duration_ms, plural, wrapped};
 use crate::core::error_code::ErrorCode;
@@ -29,6 +29,7 @@ use crate::core::health::summary::JobPhase;
 use crate::core::inventory::{ItemKind, ItemOutcome, UNLISTED};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::verify::report::{TableResult, VerifyReport};
+use crate::core::verify::verdict::Verdict;
 use crate::mysql::sink::tables::triggers::Trigger;
 use crate::mysql::source::binlog::positions::executed_in_every_form;
 use crate::mysql::source::session;
@@ -216,19 +217,18 @@ impl<'a> CopyRun<'a> {
         let results: HashMap<&str, &TableResult> = report.tables.iter().map(|result| (result.source.as_str(), result)).collect();
         for item in self.scope.inventory.pending(ItemKind::Table) {
             let outcome = match results.get(format!("{}.{}", item.schema, item.name).as_str()) {
-                Some(result) if result.is_equal() => Ok(String::new()),
-                Some(result) => Err(reworded(&verdict(result, &report.order))),
+                Some(result) if Verdict::of_table(result, &report.order) == Verdict::Equal => Ok(String::new()),
+                Some(result) => Err(reworded(&describe_result(result, &report.order))),
                 None => Err("it was not compared".to_owned()),
             };
             self.scope.inventory.record(&item, outcome);
         }
-        if !report.proves_equal() {
+        if Verdict::of_report(&report) != Verdict::Equal {
             let mut differing = report.clone();
-            differing.tables.retain(|result| !result.is_equal());
-            let view = VerifyView {
-                name: self.ends.subject.clone(),
-                report: Some(differing),
-            };
+            differing
+                .tables
+                .retain(|result| Verdict::of_table(result, &report.order) != Verdict::Equal);
+            let view = VerifyView::new(self.ends.subject.clone(), Some(differing));
             view.text(WIDTH_DEFAULT)
                 .lines()
                 .skip(1)
@@ -458,13 +458,7 @@ impl<'a> CopyRun<'a> {
             {
                 None if is_running => self.progress.show(&status),
                 None => {}
-                report => self.progress.show_step(
-                    &VerifyView {
-                        name: status.name,
-                        report,
-                    }
-                    .progress(),
-                ),
+                report => self.progress.show_step(&VerifyView::new(status.name, report).progress()),
             }
         }
     }

@@ -133,7 +133,7 @@ impl ResponseText for JobsView {
                 job.health.comparison,
                 job.verify.as_ref().map_or(0, |verify| verify.differences),
             ) {
-                (Some(ComparisonState::Differs), 0) => "rows differ between source and target".to_owned(),
+                (Some(ComparisonState::Differs), 0) => "source and target differ".to_owned(),
                 (Some(ComparisonState::Differs), rows) => format!("{rows} rows differ between source and target"),
                 (Some(ComparisonState::Incomplete), _) => "some tables could not be compared".to_owned(),
                 (Some(ComparisonState::Pending) | None, _) => continue,

@@ -20,6 +20,7 @@ use crate::core::printable::shortened;
 use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
+use crate::core::verify::verdict::Verdict;
 
 impl ResponseText for StatusView {
     fn text(&self, width: u16) -> String {
@@ -492,15 +493,20 @@ fn format_verification(report: &ContinuousReport) -> String {
     }
     match &report.last_pass {
         Some(last) => {
-            // A table that could not be compared must not be reported as equal.
-            let all = if last.failed_tables == 0 { "all " } else { "" };
+            let all = if last.verdict == Verdict::Equal { "all " } else { "" };
+            let result = match last.verdict {
+                _ if last.is_resolved => "its findings have since been resolved".to_owned(),
+                Verdict::NotCompared => "not fully compared".to_owned(),
+                Verdict::Different if last.differences == 0 => "a definition differs".to_owned(),
+                Verdict::Different | Verdict::Equal => equal(last.differences),
+            };
             parts.push(format!(
                 "{all}{} rows {} ago: {}",
                 count(last.rows),
                 duration_ms(last.age_s * 1000),
-                equal(last.differences)
+                result
             ));
-            if let Some(failure) = &last.failure {
+            if let Some(failure) = last.failure.as_ref().filter(|_| !last.is_resolved) {
                 let tables = if last.failed_tables == 1 { "table" } else { "tables" };
                 parts.push(format!("{} {tables} could not be compared ({failure})", last.failed_tables));
             }

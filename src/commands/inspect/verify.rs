@@ -3,6 +3,7 @@
 //! The peer that runs the job's sink does the comparison (`actors::verify::runs`); this command starts it or reports
 //! its progress.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
@@ -30,6 +31,7 @@ use crate::core::verify::report::{
     ColumnDifference, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport, VerifyRequest,
 };
 use crate::core::verify::suspects::DifferenceKind;
+use crate::core::verify::verdict::Verdict;
 
 const HELP: &str = "\
 Both servers compute checksums of the same rows, and only the checksums are
@@ -138,10 +140,8 @@ impl PeerCommand for Verify {
             require_reverse_job(&record)?;
         }
         let asked = peer.verifications().ask(peer, &record, order).await;
-        Ok(VerifyView {
-            name: self.job.0,
-            report: asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?,
-        })
+        let report = asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?;
+        Ok(VerifyView::new(self.job.0, report))
     }
 }
 
@@ -170,9 +170,27 @@ pub struct VerifyView {
     pub name: String,
     /// The results so far; `None` if no comparison has ever run.
     pub report: Option<VerifyReport>,
+    verdict: Verdict,
+    /// By `schema.table` on the source.
+    table_verdicts: BTreeMap<String, Verdict>,
 }
 
 impl VerifyView {
+    pub fn new(name: String, report: Option<VerifyReport>) -> Self {
+        let mut table_verdicts = BTreeMap::new();
+        if let Some(report) = &report {
+            for table in &report.tables {
+                table_verdicts.insert(table.source.clone(), Verdict::of_table(table, &report.order));
+            }
+        }
+        Self {
+            name,
+            verdict: report.as_ref().map(Verdict::of_report).unwrap_or_default(),
+            table_verdicts,
+            report,
+        }
+    }
+
     pub fn is_running(&self) -> bool {
         self.report
             .as_ref()
@@ -199,13 +217,14 @@ impl VerifyView {
                 format!("{number} tables")
             }
         };
+        let not_compared = report.tables_with(Verdict::NotCompared).count();
         let found = [
             (report.differences() == 1).then(|| "1 row differs".to_owned()),
             (report.differences() > 1).then(|| format!("{} differ", rows(report.differences()))),
             (report.differences() == 0 && repaired > 0).then(|| format!("{} repaired", rows(repaired))),
             (report.differing_definitions() > 0)
                 .then(|| format!("{} with a different definition", tables(report.differing_definitions()))),
-            (report.incomplete_tables() > 0).then(|| format!("{} not fully compared", tables(report.incomplete_tables()))),
+            (report.is_done && not_compared > 0).then(|| format!("{} not fully compared", tables(not_compared))),
             (unsettled > 0).then(|| format!("{} not comparable", rows(unsettled))),
         ];
         let different = match found.into_iter().flatten().collect::<Vec<_>>().join(", ") {
@@ -237,7 +256,7 @@ impl ResponseText for VerifyView {
                     result.target.clone()
                 },
                 count(result.rows),
-                verdict(result, &report.order),
+                describe_result(result, &report.order),
             ]
         });
         text.push_str(&table(&["TABLE", "ON THE TARGET", "ROWS", "RESULT"], lines, width));
@@ -287,13 +306,15 @@ impl ResponseText for VerifyView {
     }
 
     fn refusal(&self) -> Option<Faults> {
-        let report = self.report.as_ref()?;
-        let is_unproven = report.reason.is_some() || report.is_done && report.incomplete_tables() > 0;
-        (report.differences() > 0 || report.differing_definitions() > 0 || is_unproven).then(Faults::default)
+        match self.verdict {
+            Verdict::Equal => None,
+            Verdict::NotCompared | Verdict::Different => Some(Faults::default()),
+        }
     }
 }
 
-pub(crate) fn verdict(result: &TableResult, order: &VerifyRequest) -> String {
+/// Returns the text of the RESULT column.
+pub(crate) fn describe_result(result: &TableResult, order: &VerifyRequest) -> String {
     if let Some(reason) = &result.left_out {
         return format!("not compared: {reason}");
     }
@@ -439,7 +460,7 @@ mod tests {
             definitions_only: true,
             ..VerifyRequest::default()
         };
-        assert_eq!(verdict(&result, &order), "same definition; rows not compared");
+        assert_eq!(describe_result(&result, &order), "same definition; rows not compared");
     }
 
     #[test]
@@ -482,14 +503,14 @@ mod tests {
             left_out: Some("it is still being copied".into()),
             ..TableResult::default()
         };
-        let view = VerifyView {
-            name: "orders".into(),
-            report: Some(VerifyReport {
+        let view = VerifyView::new(
+            "orders".into(),
+            Some(VerifyReport {
                 is_done: true,
                 tables: vec![result, left_out],
                 ..VerifyReport::default()
             }),
-        };
+        );
         let text = view.text(80);
         for expected in [
             "orders: 1 of 2 tables, 201k rows compared, 3 rows differ",

@@ -7,7 +7,7 @@ pub(crate) mod evaluator;
 pub(crate) mod health;
 pub(crate) mod incident;
 pub(crate) mod notification;
+pub(crate) mod open_findings;
 pub(crate) mod rule;
 pub(crate) mod settings;
 pub(crate) mod subject;
-pub(crate) mod verdict;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::core::alert::incident::Incident;
+use crate::core::alert::open_findings::OpenFindings;
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::SourceViolation;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::{JobPhase, JobSummary};
@@ -20,6 +20,7 @@ use crate::core::job::merge::EffectiveState;
 use crate::core::job::register::Register;
 use crate::core::job::timeline::{JobSample, Timeline};
 use crate::core::stream::lag::BEHIND_MS;
+use crate::core::verify::verdict::Verdict;
 use crate::core::wall_time::parse_rfc3339;
 
 /// The lag at which a job counts as late, unless an operator has set a `lag` threshold. The value is a guess.
@@ -262,10 +263,17 @@ fn is_late(lag_ms: u64, timeline: &Timeline, job: &AlertSubject, policy: &AlertP
 }
 
 fn comparison(job: &JobSummary<'_>) -> Option<ComparisonState> {
+    let verdict = OpenFindings::of(job.record).and_then(|mut findings| {
+        // The sink's peer records this only a moment after the resync has ended.
+        if let (JobPhase::Streaming | JobPhase::Done, Some(spec)) = (job.phase, &job.spec) {
+            findings.close_resynchronized(&spec.scope());
+        }
+        findings.verdict()
+    });
     match job.running().and_then(|brief| brief.verify.as_ref()) {
-        _ if VerifyVerdict::differs(job.record) => Some(ComparisonState::Differs),
+        _ if verdict == Some(Verdict::Different) => Some(ComparisonState::Differs),
         Some(verify) if verify.differences > 0 => Some(ComparisonState::Differs),
-        Some(verify) if verify.failed_tables > 0 => Some(ComparisonState::Incomplete),
+        _ if verdict == Some(Verdict::NotCompared) => Some(ComparisonState::Incomplete),
         Some(verify) => verify.compared_at.is_none().then_some(ComparisonState::Pending),
         None => (job.spec.as_ref().is_none_or(|spec| spec.verify.is_some())).then_some(ComparisonState::Pending),
     }

@@ -146,7 +146,7 @@ impl TaskBrief {
             verify: status.verification.as_ref().map(|report| VerifyBrief {
                 differences: report.differences(),
                 compared_at: report.last_pass.as_ref().map(|last| last.ended_at.clone()),
-                failed_tables: report.last_pass.as_ref().map_or(0, |last| last.failed_tables),
+                failed_tables: report.failed_tables(),
             }),
         }
     }

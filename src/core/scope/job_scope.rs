@@ -96,6 +96,17 @@ impl JobScope {
         &self.resyncs
     }
 
+    /// Returns the job version of the last resync request; 0 if there was none.
+    pub(crate) fn resync_version(&self) -> u64 {
+        let requests = self.resyncs.iter().filter(|(key, _)| *key != LOST_PROGRESS);
+        requests.map(|(_, version)| *version).max().unwrap_or(0)
+    }
+
+    /// Whether a resync that covers `schema.table` was requested after this job version.
+    pub(crate) fn has_resync_after(&self, table: &str, version: u64) -> bool {
+        self.resyncs.get(table).max(self.resyncs.get(ALL_TABLES)) > Some(&version)
+    }
+
     /// Returns how replacing this scope with `next` affects a table; `None` if neither scope includes the table.
     pub fn effect(&self, next: &Self, table: &TableName) -> Option<ScopeEffect> {
         let before = self.choice(table);

@@ -11,6 +11,7 @@ use crate::core::default_value::is_default;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::VerifyReport;
+use crate::core::verify::verdict::Verdict;
 
 /// `[verify]` of a job with `mode = "continuous"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +84,10 @@ pub struct PassResult {
     /// The end time in milliseconds since 1970.
     pub ended_ms: u64,
     pub age_s: u64,
+    pub verdict: Verdict,
+    /// Whether a later resync or comparison has closed all findings of this pass.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_resolved: bool,
     pub rows: u64,
     pub differences: u64,
     /// Tables whose comparison failed, or whose definitions differ.
@@ -110,6 +115,8 @@ impl PassResult {
             ended_at,
             ended_ms,
             age_s: 0,
+            verdict: Verdict::of_report(pass),
+            is_resolved: false,
             rows: pass.rows(),
             differences: pass.differences(),
             failure: failed.peek().cloned(),
@@ -128,6 +135,13 @@ pub(crate) struct KnownResults {
 }
 
 impl KnownResults {
+    /// Records that the job has no open findings.
+    pub(crate) fn resolve_last_pass(&mut self) {
+        if let Some(last) = &mut self.last_pass {
+            last.is_resolved = last.differences > 0 || last.failed_tables > 0;
+        }
+    }
+
     /// Copies these results into the report of the current sink task.
     pub(crate) fn copy_into(&self, report: &mut ContinuousReport, now_ms: u64) {
         report.last_pass = self.last_pass.clone().map(|last| PassResult {
@@ -143,10 +157,19 @@ impl KnownResults {
 }
 
 impl ContinuousReport {
+    fn unresolved_pass(&self) -> Option<&PassResult> {
+        self.last_pass.as_ref().filter(|pass| !pass.is_resolved)
+    }
+
+    /// Returns `PassResult::failed_tables` of the last pass, or 0 once its findings are closed.
+    pub fn failed_tables(&self) -> u64 {
+        self.unresolved_pass().map_or(0, |pass| pass.failed_tables)
+    }
+
     /// Returns the number of rows currently known to differ.
     pub fn differences(&self) -> u64 {
         let running = self.pass.as_ref().map_or(0, |pass| pass.differences);
-        let last = self.last_pass.as_ref().map_or(0, |pass| pass.differences);
+        let last = self.unresolved_pass().map_or(0, |pass| pass.differences);
         self.changed.differences + running.max(last)
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct OutlineComparison {
     pub differences: Vec<String>,
     /// Harmless differences, and parts that were not compared.
     pub notes: Vec<String>,
+    /// Why the definitions could not be compared at all.
+    pub failure: Option<String>,
 }
 
 /// `table` is the job's table, which supplies the mapping.
@@ -55,7 +57,7 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         Ok(mapped) => mapped,
         Err(reason) => {
             return OutlineComparison {
-                notes: vec![format!("not compared: the definition, because {reason}")],
+                failure: Some(format!("the expected definition is unknown, because {reason}")),
                 ..found
             };
         }

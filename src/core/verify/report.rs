@@ -9,6 +9,7 @@ use crate::core::row::change::Key;
 use crate::core::table::schema::TableName;
 use crate::core::verify::outline::OutlineComparison;
 use crate::core::verify::suspects::DifferenceKind;
+use crate::core::verify::verdict::Verdict;
 
 /// The default number of differing rows that are listed per table. All differing rows are counted.
 pub(crate) const NAMED: usize = 20;
@@ -71,6 +72,9 @@ pub struct VerifyReport {
     pub started_at: String,
     /// When the verification ended, or when the last table's result was recorded. `None` if it has just started.
     pub seen_at: Option<String>,
+    /// The job version of the last resync request that the target had completed when the tables were read; 0 if there was none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub resync_version: u64,
     pub is_done: bool,
     /// Why the verification ended early, if it did.
     pub reason: Option<Redactable>,
@@ -150,10 +154,16 @@ pub struct ColumnDifference {
 }
 
 impl TableResult {
-    /// Whether all rows and the definition were compared, and none differs.
-    pub fn is_equal(&self) -> bool {
-        let is_compared = self.is_done && self.left_out.is_none() && self.failure.is_none() && self.unsettled == 0;
-        is_compared && self.differences == 0 && self.definition_differences.is_empty() && self.extra_rows == ExtraRows::All
+    /// Whether the comparison read everything that it set out to read.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_done && self.left_out.is_none() && self.failure.is_none() && self.unsettled == 0
+    }
+}
+
+impl VerifyRequest {
+    /// Whether all rows of the chosen tables are to be compared.
+    pub(crate) fn reads_all_rows(&self) -> bool {
+        self.one_of <= 1 && !self.definitions_only
     }
 }
 
@@ -214,7 +224,9 @@ impl VerifyReport {
         }
         self.named_chars += found.differences.iter().chain(&found.notes).map(String::len).sum::<usize>();
         let result = &mut self.tables[table];
-        (result.definition_differences, result.definition_notes) = (found.differences, found.notes);
+        result.definition_differences = found.differences;
+        result.definition_notes = found.notes;
+        result.failure = found.failure.map(Redactable::from);
     }
 
     pub fn differing_definitions(&self) -> usize {
@@ -224,17 +236,15 @@ impl VerifyReport {
             .count()
     }
 
-    /// Tables of which some or all rows could not be compared.
-    pub fn incomplete_tables(&self) -> usize {
-        let is_incomplete = |table: &&TableResult| table.left_out.is_some() || table.failure.is_some() || table.unsettled > 0;
-        self.tables.iter().filter(is_incomplete).count()
+    pub fn tables_with(&self, verdict: Verdict) -> impl Iterator<Item = &TableResult> {
+        self.tables
+            .iter()
+            .filter(move |table| Verdict::of_table(table, &self.order) == verdict)
     }
 
-    /// Whether every comparable row of the job was read, and all rows and definitions are equal or were repaired.
-    pub fn proves_equal(&self) -> bool {
-        let is_whole = self.is_done && self.order.tables.is_empty() && self.order.one_of <= 1 && !self.order.definitions_only;
-        let is_compared = |table: &TableResult| table.failure.is_none() && table.unsettled == 0;
-        is_whole && self.differences() == 0 && self.differing_definitions() == 0 && self.tables.iter().all(is_compared)
+    /// Whether the comparison has gone through all rows of all tables of the job.
+    pub(crate) fn is_full_pass(&self) -> bool {
+        self.is_done && self.order.tables.is_empty() && self.order.reads_all_rows()
     }
 
     /// Rows of the source that were read, in all tables.

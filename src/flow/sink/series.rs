@@ -93,7 +93,7 @@ impl SinkSeries {
         self.pass_ended
             .set(last_pass.map_or(f64::NAN, |last| last.ended_ms as f64 / 1000.0));
         self.failed_tables
-            .set(last_pass.map_or(f64::NAN, |last| last.failed_tables as f64));
+            .set(last_pass.and(report).map_or(f64::NAN, |report| report.failed_tables() as f64));
         self.update_copy(&status.tables);
         self.last = totals;
     }

@@ -35,15 +35,16 @@ export function verificationSection(job, page) {
   const { report } = data;
   if (isRunning(report)) page.queries.read(path);
   const body = html`<div class="verification">
-    ${report ? results(report) : html`<p>${say('verify.never')}</p>`}
+    ${report ? results(report, data.table_verdicts) : html`<p>${say('verify.never')}</p>`}
     ${page.isSilent ? nothing : failure(error)}
     <p class="buttons">${actionButton(verifyAction(job, isRunning(report)), page.refresh)}</p>
   </div>`;
   return section('verify.title', body);
 }
 
-function results(report) {
-  const { tables, order, reason } = report;
+function results(report, verdicts) {
+  const { order, reason } = report;
+  const tables = report.tables.map((result) => ({ ...result, verdict: verdicts[result.source] }));
   const totals = {
     clock: clock(report.started_at),
     done: tables.filter((result) => result.is_done).length,
@@ -63,10 +64,8 @@ function results(report) {
 }
 
 function outcome(result, order) {
-  if (result.differences > result.repaired) return 'differs';
-  if (result.definition_differences?.length) return 'definition';
-  if (result.left_out || result.failure || result.unsettled) return 'incomplete';
-  if (!result.is_done) return 'pending';
+  if (result.verdict === 'different') return result.differences > result.repaired ? 'differs' : 'definition';
+  if (result.verdict !== 'equal') return result.is_done || result.left_out || result.failure ? 'incomplete' : 'pending';
   if (order.definitions_only) return 'unread';
   if (result.repaired) return 'repaired';
   return order.one_of > 1 ? 'sampled' : 'equal';

@@ -319,13 +319,7 @@ impl ScriptedCluster {
             Command::Resync(resync) => CommandResponse::Resync(known(&resync.job, next_version())?),
             Command::History(history) => CommandResponse::History(known(&history.job, history_of_orders())?),
             Command::Conflicts(conflicts) => CommandResponse::Conflicts(known(&conflicts.job, conflicts_of_orders())?),
-            Command::Verify(verify) => CommandResponse::Verify(known(
-                &verify.job,
-                VerifyView {
-                    name: "orders".to_owned(),
-                    report: None,
-                },
-            )?),
+            Command::Verify(verify) => CommandResponse::Verify(known(&verify.job, VerifyView::new("orders".to_owned(), None))?),
             Command::Plan(plan) => CommandResponse::Plan(planned(&readable(&plan.file)?.text)),
             Command::Check(check) => CommandResponse::Check(CheckView {
                 all: check.all,

@@ -1,0 +1,151 @@
+//! The tables that a comparison found different, or failed to compare. They are stored in the job's record, so that status and alerts
+//! need no database and survive a takeover.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::job::register::Register;
+use crate::core::scope::job_scope::{ALL_TABLES, JobScope};
+use crate::core::verify::report::VerifyReport;
+use crate::core::verify::verdict::Verdict;
+
+/// Further tables share the entry `ALL_TABLES`, which only a comparison or resync of the whole job closes.
+const TABLES_MAX: usize = 16;
+
+/// Any comparison can open a finding. Only a later comparison of the whole table, or a later resync, closes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OpenFindings {
+    version: u64,
+    /// By `schema.table` on the source.
+    #[serde(default)]
+    tables: BTreeMap<String, TableFinding>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct TableFinding {
+    verdict: Verdict,
+    /// RFC 3339, UTC.
+    found_at: String,
+    /// `VerifyReport::resync_version`.
+    resync_version: u64,
+}
+
+impl OpenFindings {
+    /// Returns the greatest verdict; `None` if no finding is open.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.tables.values().map(|finding| finding.verdict).max()
+    }
+
+    /// Takes in a comparison that has ended at `now` (RFC 3339, UTC), even if it ended early.
+    pub(crate) fn record(&mut self, report: &VerifyReport, now: &str) {
+        self.tables.retain(|name, finding| {
+            let is_compared = match report.tables.iter().find(|table| table.source == *name) {
+                Some(table) => table.is_complete() && report.order.reads_all_rows(),
+                None if name == ALL_TABLES => report.is_full_pass() && report.tables.iter().all(|table| table.is_complete()),
+                // The table has left the job.
+                None => report.is_full_pass(),
+            };
+            !is_compared || report.started_at < finding.found_at
+        });
+        for table in &report.tables {
+            let verdict = Verdict::of_table(table, &report.order);
+            if verdict != Verdict::Different && table.failure.is_none() {
+                continue;
+            }
+            let has_room = self.tables.len() < TABLES_MAX || self.tables.contains_key(&table.source);
+            let name = if has_room { &table.source } else { ALL_TABLES };
+            let finding = self.tables.entry(name.to_owned()).or_default();
+            finding.verdict = finding.verdict.max(verdict);
+            finding.found_at = now.to_owned();
+            finding.resync_version = finding.resync_version.max(report.resync_version);
+        }
+    }
+
+    /// Closes the findings of tables that were resynchronized since. The target must have completed all requests of `scope`.
+    pub(crate) fn close_resynchronized(&mut self, scope: &JobScope) {
+        self.tables
+            .retain(|name, finding| !scope.has_resync_after(name, finding.resync_version));
+    }
+
+    /// Returns the next version of the register; `None` if `change` changes nothing.
+    pub(crate) fn changed(&self, change: impl FnOnce(&mut Self)) -> Option<Self> {
+        let mut next = self.clone();
+        change(&mut next);
+        next.version += 1;
+        (next.tables != self.tables).then_some(next)
+    }
+}
+
+impl Register for OpenFindings {
+    const FIELD: &'static str = "verdict";
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::scope::selection::Selection;
+    use crate::core::verify::report::TableResult;
+
+    fn report(tables: usize, differences: u64, started_at: &str) -> VerifyReport {
+        let table = |number| TableResult {
+            source: format!("s.t{number}"),
+            differences,
+            is_done: true,
+            ..TableResult::default()
+        };
+        VerifyReport {
+            tables: (0..tables).map(table).collect(),
+            started_at: started_at.into(),
+            resync_version: 2,
+            is_done: true,
+            ..VerifyReport::default()
+        }
+    }
+
+    fn different(tables: usize) -> OpenFindings {
+        let mut findings = OpenFindings::default();
+        findings.record(&report(tables, 1, "1"), "2");
+        findings
+    }
+
+    #[test]
+    fn only_a_later_and_complete_comparison_closes_a_finding() {
+        let verdict_after = |change: fn(&mut VerifyReport)| {
+            let mut findings = different(1);
+            let mut clean = report(1, 0, "3");
+            change(&mut clean);
+            findings.record(&clean, "4");
+            findings.verdict()
+        };
+        assert_eq!(verdict_after(|_| {}), None);
+        let gaps: [fn(&mut VerifyReport); 5] = [
+            |report| report.started_at = "1".into(),
+            |report| report.order.one_of = 20,
+            |report| report.order.definitions_only = true,
+            |report| report.tables[0].unsettled = 1,
+            |report| report.tables[0].failure = Some("".into()),
+        ];
+        assert_eq!(gaps.map(verdict_after), [Some(Verdict::Different); 5]);
+    }
+
+    #[test]
+    fn only_a_later_resync_of_the_table_closes_a_finding() {
+        let is_closed = |tables, request: &str, version| {
+            let mut findings = different(tables);
+            assert!(findings.tables.len() <= TABLES_MAX + 1);
+            findings.close_resynchronized(&JobScope::new(
+                Vec::new(),
+                Selection::default(),
+                [(request.to_owned(), version)].into(),
+            ));
+            findings.verdict().is_none()
+        };
+        assert!(is_closed(1, "s.t0", 3) && is_closed(100, ALL_TABLES, 3));
+        assert!(!is_closed(1, "s.t0", 2) && !is_closed(2, "s.t0", 3));
+    }
+}
