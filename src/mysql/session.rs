@@ -30,7 +30,7 @@ use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
 use crate::mysql::login::Identity;
-use crate::mysql::session_settings::{self, BASELINE, SessionPurpose, Setting, SettingChanges};
+use crate::mysql::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
 use crate::mysql::{group_primaries, quote};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
@@ -196,7 +196,7 @@ impl Session {
     }
 
     /// Asks the server which of these variables it has, and sets those that have another value.
-    pub(super) async fn ensure_settings(&mut self, wanted: &[Setting]) -> Result<(), Error> {
+    pub(super) async fn ensure_settings(&mut self, wanted: &[SessionSetting]) -> Result<(), Error> {
         let names: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
         let changes = SettingChanges::new(wanted, &self.variables("SESSION", &names).await?);
         if !changes.required.is_empty() {

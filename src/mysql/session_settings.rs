@@ -8,14 +8,14 @@
 use std::collections::BTreeMap;
 
 /// A variable and its value, as `SHOW VARIABLES` prints them.
-pub(super) type Setting = (&'static str, &'static str);
+pub(super) type SessionSetting = (&'static str, &'static str);
 
 const UNLIMITED: &str = "18446744073709551615";
 /// No value is changed silently. Zero dates, dates such as `2020-02-31` and a 0 in an `AUTO_INCREMENT` column are stored as they are.
 const STRICT_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION";
 
 /// The part of the baseline that is set first, because the answer to any query depends on it. Every server has these variables.
-const BEFORE_FIRST_QUERY: &[Setting] = &[
+const BEFORE_FIRST_QUERY: &[SessionSetting] = &[
     ("autocommit", "ON"),
     ("character_set_client", "utf8mb4"),
     ("character_set_results", "utf8mb4"),
@@ -27,7 +27,7 @@ const BEFORE_FIRST_QUERY: &[Setting] = &[
 ];
 
 /// Each of these is set if the server has it.
-pub(super) const BASELINE: &[Setting] = &[
+pub(super) const BASELINE: &[SessionSetting] = &[
     // Transactions
     ("completion_type", "NO_CHAIN"),
     ("innodb_snapshot_isolation", "OFF"),
@@ -101,7 +101,7 @@ pub(super) const BASELINE: &[Setting] = &[
 
 /// Makes a server accept any table definition unchanged, because the source has already accepted it. Strict mode would refuse
 /// duplicate ENUM labels and some defaults.
-pub(super) const ACCEPT_ANY_DEFINITION: &[Setting] = &[
+pub(super) const ACCEPT_ANY_DEFINITION: &[SessionSetting] = &[
     ("innodb_strict_mode", "OFF"),
     ("restrict_fk_on_non_standard_key", "OFF"),
     ("sql_generate_invisible_primary_key", "OFF"),
@@ -148,7 +148,7 @@ pub enum SessionPurpose {
 }
 
 impl SessionPurpose {
-    pub(super) fn settings(self) -> &'static [Setting] {
+    pub(super) fn settings(self) -> &'static [SessionSetting] {
         match self {
             Self::Source => &[("lock_wait_timeout", "1"), ("net_write_timeout", "1"), ("sql_mode", "")],
             Self::ReadRows => &[
@@ -223,7 +223,7 @@ pub(crate) fn strict_mode() -> String {
 }
 
 /// Returns `name = value`.
-pub(super) fn assignment((name, value): &Setting) -> String {
+pub(super) fn assignment((name, value): &SessionSetting) -> String {
     if value.parse::<u64>().is_ok() || *value == "NULL" {
         format!("{name} = {value}")
     } else {
@@ -240,7 +240,7 @@ pub(super) struct SettingChanges {
 
 impl SettingChanges {
     /// `current` holds the session's values by name. A variable that it lacks is skipped.
-    pub(super) fn new(wanted: &[Setting], current: &BTreeMap<String, String>) -> Self {
+    pub(super) fn new(wanted: &[SessionSetting], current: &BTreeMap<String, String>) -> Self {
         let mut changes = Self::default();
         for setting @ (name, value) in wanted {
             if current.get(*name).is_none_or(|actual| actual == value) {

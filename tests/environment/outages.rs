@@ -83,6 +83,8 @@ fn assert_resumes_after(side: &Side, outages: &[Outage]) {
     // The job would fail if it had to move even once.
     cluster.job.extra = "[reschedule]\nattempts = 0\n".into();
     cluster.start_job();
+    // This privilege would let the job ignore several of the outages.
+    cluster.on_target(&[&format!("REVOKE CONNECTION_ADMIN ON *.* FROM {}", accounts::TARGET)]);
     let mut rows = 0;
     for outage in outages {
         for _ in 0..setting("OUTAGE_ROUNDS", 1) {

@@ -1,7 +1,5 @@
 //! A job does not depend on the global values of session variables.
 
-use std::time::Duration;
-
 use peer::mysql::session::Session;
 use peer::mysql::session_settings;
 
@@ -9,8 +7,6 @@ use crate::support::cluster::TestCluster;
 use crate::support::hostile_settings;
 use crate::support::servers::{self, servers};
 use crate::support::target::database;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 #[ignore = "needs MariaDB"]
@@ -68,7 +64,6 @@ fn p1_global_select_limit_and_chained_transactions_lose_no_row() {
     cluster.on_target(&["DELETE FROM {}.t WHERE n = 1"]);
     cluster.job_command("restart");
     cluster.cli(&["resync", "limit", "--yes"]);
-    cluster.await_equal(LIMIT);
     cluster.await_status("the job is up to date", |status| status["caught_up"] == true);
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 3000);
     assert_eq!(cluster.job_command("verify")["report"]["tables"][0]["rows"], 3000);

@@ -193,7 +193,7 @@ fn rows_of_a_purged_job_are_left_by_the_job_that_shared_its_table() {
     cluster.start_job_from(&cluster.edited_file(&[(&name, "name = \"other\""), ("table = \"t\"", rule)]));
     cluster.cli(&["purge", "other", "--target", "--yes"]);
     assert_eq!(counts(&resync(&cluster, &cluster.job.name, &[]), "t"), [0, 0, 1]);
-    cluster.cli(&["verify", &cluster.job.name]);
+    cluster.assert_refused(&["verify", &cluster.job.name], r#""verdict":"not_compared""#);
 
     // A new table has no other writer's rows.
     cluster.on_target(&["DROP TABLE {}.t"]);

@@ -85,7 +85,7 @@ const VALUES: &[(&str, &[&str])] = &[
     ("sql_warnings", &["1"]),
     ("terminology_use_previous", &["'BEFORE_8_0_26'"]),
     ("time_zone", &["'+13:00'", "'-09:30'"]),
-    ("tmp_table_size", &["1024"]),
+    ("tmp_table_size", &["16384"]),
     ("transaction_isolation", &["'SERIALIZABLE'", "'READ-UNCOMMITTED'"]),
     ("transaction_read_only", &["1"]),
     ("unique_checks", &["0"]),

@@ -96,7 +96,22 @@ fn verify(cluster: &TestCluster, flags: &[&str]) -> (Vec<String>, Value) {
             ));
         }
     }
-    assert_eq!(output.status.success(), differences.is_empty(), "{view:#}");
+    let tables = view["report"]["tables"].as_array().unwrap();
+    let expected = if !differences.is_empty() {
+        "different"
+    } else if tables.iter().any(|table| table["extra_rows"] == "none") {
+        assert!(
+            tables
+                .iter()
+                .all(|table| table["is_done"] == true && table["failure"].is_null()),
+            "{view:#}"
+        );
+        "not_compared"
+    } else {
+        "equal"
+    };
+    assert_eq!(view["verdict"], expected, "{view:#}");
+    assert_eq!(output.status.success(), expected == "equal");
     differences.sort();
     (differences, view["report"].clone())
 }

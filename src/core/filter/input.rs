@@ -14,6 +14,7 @@ use crate::core::filter::value_type::ValueType;
 use crate::core::json::json_path::JsonPath;
 use crate::core::row::value::{DateTimeValue, Value};
 use crate::core::schema::data_type::Sign;
+use crate::core::schema::server::ServerVersion;
 use crate::core::sql::name::quoted;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
@@ -36,8 +37,8 @@ enum Extraction {
     /// `FIND_IN_SET(member, set)`. Holds the member and its 1-based position in the `SET` definition. The function returns that
     /// position if the row's value contains the member.
     Member(String, u8),
-    /// The value at a JSON path (`->>`).
-    Json(JsonPath),
+    /// The value at a JSON path (`->>`), as this server prints it.
+    Json(JsonPath, ServerVersion),
     /// An integer's decimal digits, as text.
     Digits,
 }
@@ -80,7 +81,7 @@ impl<'a> Inputs<'a> {
             Expr::Column(at) => Some((self.names[*at], Extraction::Whole)),
             Expr::Json(column, path) => match **column {
                 Expr::Column(at) if self.column(at).kind == ColumnKind::Json => {
-                    Some((self.names[at], Extraction::Json(path.clone())))
+                    Some((self.names[at], Extraction::Json(path.clone(), self.table.definition.server)))
                 }
                 _ => None,
             },
@@ -177,7 +178,7 @@ impl Input {
                 },
                 (None, None),
             ),
-            Extraction::Json(_) | Extraction::Digits => (ColumnKind::Text { length_bytes: 4 }, text("utf8mb4_bin")),
+            Extraction::Json(..) | Extraction::Digits => (ColumnKind::Text { length_bytes: 4 }, text("utf8mb4_bin")),
         };
         let constant = Column {
             charset,
@@ -200,14 +201,14 @@ impl Input {
         match &self.take {
             Extraction::Whole | Extraction::Digits => name,
             Extraction::Member(text, _) => format!("FIND_IN_SET({}, {name})", text_sql(text)),
-            Extraction::Json(path) => format!("JSON_UNQUOTE(JSON_EXTRACT({name}, {}))", text_sql(path.text())),
+            Extraction::Json(path, _) => format!("JSON_UNQUOTE(JSON_EXTRACT({name}, {}))", text_sql(path.text())),
         }
     }
 
     /// Returns the input's class, which determines the operations that it supports.
     pub(crate) fn class(&self) -> Class {
         match self.take {
-            Extraction::Json(_) => Class::JsonText,
+            Extraction::Json(..) => Class::JsonText,
             _ => Class::of(&self.constant.kind),
         }
     }
@@ -234,7 +235,7 @@ impl Input {
         match &self.take {
             Extraction::Whole => Some(raw.to_vec()),
             Extraction::Member(_, number) => Some(self.member(raw, *number).to_le_bytes().to_vec()),
-            Extraction::Json(path) => path.extract_text(raw).ok()?,
+            Extraction::Json(path, server) => path.extract_text(*server, raw).ok()?,
             Extraction::Digits => match Value::decode(&self.kind, raw) {
                 Ok(Value::Int(value)) => Some(value.to_string().into_bytes()),
                 Ok(Value::UInt(value)) => Some(value.to_string().into_bytes()),
@@ -257,7 +258,7 @@ impl Input {
         match &self.take {
             Extraction::Whole => {}
             Extraction::Member(_, number) => return whole(self.member(raw, *number).into(), false),
-            Extraction::Json(_) | Extraction::Digits => {
+            Extraction::Json(..) | Extraction::Digits => {
                 let text = self.constant(Some(raw));
                 return text.map_or(Val::Null, |text| Val::Text(text.into(), self.collation, true));
             }

@@ -5,6 +5,7 @@
 
 use crate::core::row::jsonb::{self, Container, DEPTH_MAX, kinds};
 use crate::core::row::value::ValueError;
+use crate::core::schema::server::ServerVersion;
 
 /// Maximum size of a number in a binary JSON document, in bytes.
 const NUMBER_BYTES_MAX: usize = 8;
@@ -54,7 +55,7 @@ impl JsonPath {
     ///
     /// # Errors
     /// The bytes are not a valid binary JSON document.
-    pub fn extract_text(&self, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
+    pub fn extract_text(&self, server: ServerVersion, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
         // The server treats an empty value as JSON `null`.
         let (mut kind, mut value) = document
             .split_first()
@@ -77,7 +78,7 @@ impl JsonPath {
         } else {
             value
         };
-        let text = jsonb::to_text(&[&[kind], value].concat())?;
+        let text = jsonb::to_text_of(server, &[&[kind], value].concat())?;
         // Dates and binary values are quoted in JSON text but contain no escapes, so removing the quotes is enough.
         let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
         Ok(Some(bare.unwrap_or(&text).as_bytes().to_vec()))
@@ -147,7 +148,10 @@ mod tests {
         let text = br#"{"a": {"b c": [1, "x\"y", null, true, {"k": 2}]}, "s": "", "n": 1.5}"#;
         let document = text::parse(text, b"is0bisd").unwrap().encode();
         let at = |path: &str| {
-            let found = JsonPath::parse(path).unwrap().extract_text(&document).unwrap();
+            let found = JsonPath::parse(path)
+                .unwrap()
+                .extract_text(ServerVersion::default(), &document)
+                .unwrap();
             found.map(|text| String::from_utf8(text).unwrap())
         };
         for (path, found) in [
@@ -191,8 +195,8 @@ mod tests {
         let document = text::parse(b"{\"a\": [1, 2]}", b"ii").unwrap().encode();
         let path = JsonPath::parse("$.a[1]").unwrap();
         for length in 1..document.len() {
-            let _ = path.extract_text(&document[..length]);
+            let _ = path.extract_text(ServerVersion::default(), &document[..length]);
         }
-        assert!(path.extract_text(&document[..4]).is_err());
+        assert!(path.extract_text(ServerVersion::default(), &document[..4]).is_err());
     }
 }

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 
 use crate::core::row::decimal;
 use crate::core::row::value::{DateTimeValue, TimeValue, ValueError, packed_date_time, packed_time};
+use crate::core::schema::server::ServerVersion;
 
 /// The server's own limit of nesting.
 pub(crate) const DEPTH_MAX: usize = 100;
@@ -50,6 +51,11 @@ pub(crate) const TYPE_DECIMAL: u8 = 246;
 
 /// Returns the text of a binary document. As on the server, an empty value is the JSON null.
 pub(crate) fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
+    to_text_of(ServerVersion::default(), bytes)
+}
+
+/// Like `to_text`, exactly as this server prints the document.
+pub(crate) fn to_text_of(server: ServerVersion, bytes: &[u8]) -> Result<String, ValueError> {
     let Some((kind, value)) = bytes.split_first() else {
         return Ok("null".into());
     };
@@ -57,6 +63,7 @@ pub(crate) fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
     let mut walker = Walker {
         text: String::with_capacity(bytes.len() * 2),
         limit,
+        server,
     };
     walker.value(*kind, value, DEPTH_MAX)?;
     Ok(walker.text)
@@ -153,6 +160,7 @@ pub(crate) fn length_prefixed(bytes: &[u8]) -> Result<&[u8], ValueError> {
 struct Walker {
     text: String,
     limit: usize,
+    server: ServerVersion,
 }
 
 impl Walker {
@@ -179,7 +187,9 @@ impl Walker {
                 if !double.is_finite() {
                     return Err(corrupt("a finite JSON number"));
                 }
-                self.text.push_str(&double_text(double));
+                let text = double_text(double);
+                let whole = text.strip_suffix(".0").filter(|_| self.server.omits_zero_fractions());
+                self.text.push_str(whole.unwrap_or(&text));
             }
             STRING => self.string(length_prefixed(bytes)?)?,
             OPAQUE => self.opaque(bytes)?,

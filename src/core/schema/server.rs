@@ -49,6 +49,11 @@ impl ServerVersion {
         }
     }
 
+    /// Whether the server prints the JSON number 1.0 as `1`, as MySQL 5.7 does.
+    pub(crate) fn omits_zero_fractions(self) -> bool {
+        !self.is_mariadb() && !self.is_mysql_at_least(80_000)
+    }
+
     pub fn is_mariadb(self) -> bool {
         self.family == Family::MariaDb
     }

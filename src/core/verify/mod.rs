@@ -6,4 +6,4 @@ pub(crate) mod recent_changes;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod suspects;
-pub mod verdict;
+pub(crate) mod verdict;

@@ -24,13 +24,6 @@ pub struct TableOutline {
     pub server: ServerVersion,
 }
 
-impl TableOutline {
-    /// Whether the server prints the JSON number 1.0 as `1`, as MySQL 5.7 does.
-    pub(crate) fn omits_zero_fractions(&self) -> bool {
-        !self.server.is_mariadb() && !self.server.is_mysql_at_least(80_000)
-    }
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutlineComparison {
     pub differences: Vec<String>,
@@ -108,7 +101,7 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
     found
         .notes
         .extend(times.map(|(name, ..)| format!("not compared: the commit time in column `{name}`")));
-    if source.omits_zero_fractions() != target.omits_zero_fractions() {
+    if source.server.omits_zero_fractions() != target.server.omits_zero_fractions() {
         let documents = mapped.columns.iter().filter(|column| column.data_type == DataType::Json);
         let note =
             |column: &ColumnDefinition| format!("not compared: a trailing `.0` in the values inside column `{}`", column.name);

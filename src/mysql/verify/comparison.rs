@@ -475,7 +475,9 @@ impl<'a> TableComparison<'a> {
                 .outline
                 .unwrap_or_default();
             let source = source.outline.unwrap_or_default();
-            if source.omits_zero_fractions() != target.omits_zero_fractions() && !self.table.state.ignores_zero_fractions {
+            if source.server.omits_zero_fractions() != target.server.omits_zero_fractions()
+                && !self.table.state.ignores_zero_fractions
+            {
                 Arc::make_mut(&mut self.table).state.ignores_zero_fractions = true;
                 let on_target = owned_part(&self.table, self.extra_rows);
                 self.target = self.args.digesters.acquire(&self.args.target, &on_target).await?;

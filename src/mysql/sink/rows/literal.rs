@@ -80,6 +80,11 @@ pub(super) fn push_exact_match(
             push_hex(sql, stored_text::of(bytes)?.as_bytes());
         }
         ColumnKind::Json => json_literal::push_exact_match(sql, quoted_name, bytes, flavor)?,
+        // MariaDB's range ends in 2106. MySQL stores such a value from a row event, but never finds it equal to a TIMESTAMP literal.
+        ColumnKind::Timestamp { fsp } if bytes.first().is_some_and(|high| *high > 0x7f) => {
+            let _ = write!(sql, "CAST({quoted_name} AS DATETIME({fsp})) <=> ");
+            push(sql, column, raw)?;
+        }
         kind => {
             let _ = write!(sql, "{} <=> ", comparand(kind, quoted_name));
             push(sql, column, raw)?;
