@@ -59,10 +59,10 @@ fn switch_waits_until_merged_shards_are_idle() {
             .contains("--no-failback")
     );
     sites.on_site(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
-    assert_eq!(
-        sites.cli(&["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"])["phase"],
-        "done"
-    );
+    let switch = ["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"];
+    // The rows that only the target has could belong to any writer, so the verdict is "not compared".
+    sites.assert_refused(&switch, "--no-verify");
+    assert_eq!(sites.cli(&[&switch[..], &["--no-verify"]].concat())["phase"], "done");
     assert_eq!(sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");
     assert_eq!(sites.cli(&["status", "0-1"])["state"], "stopped");
 }
