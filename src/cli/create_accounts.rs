@@ -12,6 +12,7 @@ use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
 use crate::config::secrets::{NewPassword, SecretError, SecretStore};
+use crate::config::server_trust::ServerTrust;
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
 use crate::core::error_code::ErrorCode;
@@ -19,6 +20,7 @@ use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode, address};
 use crate::core::printable::one_line;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
+use crate::mysql::login::issued_certificate;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
@@ -132,11 +134,17 @@ impl<'a> NewAccount<'a> {
                 "use separate secrets for the source and the target",
             ));
         }
-        let (password, pinned) = match store.password(secret, &grants.address, |name| std::env::var(name).ok()) {
-            Ok(known) => (Some(known.text), known.certificates),
-            Err(SecretError::Missing { .. }) => (None, Vec::new()),
+        let (password, trust) = match store.password(secret, &grants.address, |name| std::env::var(name).ok()) {
+            Ok(known) => (Some(known.text), known.trust),
+            Err(SecretError::Missing { .. }) => (None, ServerTrust::default()),
             Err(error) => return Err(CommandError::failed(error.fault(format!("secret `{secret}`")))),
         };
+        if trust.socket.is_some() || password.as_deref() == Some("") {
+            return Err(refuse(
+                &format!("the secret `{secret}` has no password for logins over TCP"),
+                "name a new secret in the job, or run the output of `peer grants` for the existing account",
+            ));
+        }
         let mut url = DatabaseUrl {
             user: options.admin_user.clone(),
             ..DatabaseUrl::from_database(database, &options.trust_server)
@@ -152,7 +160,13 @@ impl<'a> NewAccount<'a> {
             error
         })?;
         let certificate = login.tls_certificate.clone();
-        if !pinned.is_empty() && certificate.as_ref().is_none_or(|shown| !pinned.contains(shown)) {
+        let mut is_verified =
+            trust.certificates.is_empty() || certificate.as_ref().is_some_and(|shown| trust.certificates.contains(shown));
+        if let Some(ca) = &trust.ca {
+            let issued = issued_certificate(&database.host, database.port, Some(ca)).await;
+            is_verified &= issued.map_err(|error| CommandError::failed(error.fault()))? == certificate;
+        }
+        if !is_verified {
             return Err(refuse(
                 &format!("the server was not verified by a certificate of the secret `{secret}`, so that password was not sent"),
                 &format!("if the server's certificate was replaced, run `peer secret trust {secret}`"),
@@ -225,7 +239,7 @@ impl<'a> NewAccount<'a> {
             let stored = store.set(
                 self.secret,
                 &endpoints,
-                self.certificate.as_slice(),
+                &ServerTrust::pinning(self.certificate.clone()),
                 &policy,
                 NewPassword::Text(password.clone()),
             );

@@ -1,5 +1,7 @@
 //! The URLs of `peer copy` and `peer init`: `mysql://USER:PASSWORD@HOST:PORT/SCHEMA`, `kafka://HOST:PORT/TOPIC_PREFIX` and `-`.
 
+use std::path::PathBuf;
+
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -44,6 +46,12 @@ pub(super) struct DatabaseUrl {
     pub certificate: Option<String>,
     /// The CA of a job file, as PEM. A URL cannot have one.
     pub ca: Option<String>,
+    /// `?socket=`, the path of a Unix socket.
+    pub socket: Option<PathBuf>,
+    /// Whether the host is `localhost` without a port, which means a Unix socket, as it does for the `mysql` client.
+    pub uses_socket: bool,
+    /// `?cleartext=true`, which allows `mysql_clear_password`.
+    pub allows_cleartext: bool,
     pub chosen_by: ChosenBy,
 }
 
@@ -164,6 +172,7 @@ impl DatabaseUrl {
             user: decoded("user", url.username())?,
             password: decoded("password", url.password().unwrap_or_default())?,
             path: decoded("schema", path)?,
+            uses_socket: kind == UrlKind::Mysql && host == "localhost" && url.port().is_none(),
             ..Self::at(
                 kind,
                 host,
@@ -177,6 +186,9 @@ impl DatabaseUrl {
                 ("tls", "disabled", _) => parsed.tls = Some(TlsMode::Disabled),
                 ("tls", "required", _) => parsed.tls = Some(TlsMode::Required),
                 ("tls", ..) => return Err(("parameter `tls`", "neither `disabled` nor `required`".to_owned())),
+                ("socket", path, _) if parsed.uses_socket => parsed.socket = Some(path.into()),
+                ("socket", ..) => return Err(("parameter `socket`", "a port, or a host other than `localhost`".to_owned())),
+                ("cleartext", "true", UrlKind::Mysql) => parsed.allows_cleartext = true,
                 ("certificate", value, UrlKind::Mysql) => {
                     parsed.certificate = Some(secrets::fingerprint(value).ok_or((
                         "parameter `certificate`",
@@ -186,7 +198,9 @@ impl DatabaseUrl {
                 _ => {
                     return Err((
                         "query",
-                        format!("`{key}`, but the only parameters are `tls` and, for MySQL, `certificate`"),
+                        format!(
+                            "`{key}`, but the only parameters are `tls` and, for MySQL, `certificate`, `socket` and `cleartext=true`"
+                        ),
                     ));
                 }
             }
@@ -195,6 +209,10 @@ impl DatabaseUrl {
             (Some(_), Some(TlsMode::Disabled)) => Err((
                 "parameter `certificate`",
                 "a certificate together with tls=disabled".to_owned(),
+            )),
+            (None, _) if parsed.allows_cleartext => Err((
+                "parameter `cleartext`",
+                "no `certificate` that verifies the server".to_owned(),
             )),
             _ => Ok(parsed),
         }
@@ -228,6 +246,9 @@ mod tests {
             ("mysql:///shop", "host"),
             ("mysql://me:secret@old/shop?ssl=1", "query"),
             ("mysql://me:secret@old/shop?certificate=abc", "parameter `certificate`"),
+            ("mysql://me:secret@old/shop?socket=/run/a", "parameter `socket`"),
+            ("mysql://me:secret@localhost:3307/shop?socket=/run/a", "parameter `socket`"),
+            ("mysql://me:secret@old/shop?cleartext=true", "parameter `cleartext`"),
         ] {
             let error = DatabaseUrl::pair(url, "-").err().expect(url).to_string();
             assert!(

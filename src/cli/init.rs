@@ -146,6 +146,17 @@ impl<'a> NewJob<'a> {
                 "name a MySQL server or a Kafka broker",
             ));
         }
+        if [self.source, self.target]
+            .iter()
+            .any(|url| url.socket.is_some() || url.allows_cleartext)
+        {
+            return Err(CommandError::usage(
+                "URL",
+                "`socket` or `cleartext`, which a job file cannot contain",
+                "",
+                "name the server by host and port, and pass --socket or --cleartext to `peer secret set`",
+            ));
+        }
         self.spec().map(|_| self.text())
     }
 

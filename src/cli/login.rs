@@ -1,7 +1,7 @@
 //! Logs the user of the command line in to a MySQL server: finds the password, and trusts the server's certificate on first use, as ssh does.
 //!
-//! Anyone may have written a job file. A server that such a file names gets the user's password only after the user has accepted
-//! it, and is verified against `known_servers` whatever TLS settings the file has.
+//! Anyone may have written a job file. A server that such a file names is used with the user's password or operating system
+//! identity only after the user has accepted it, and is verified against `known_servers` whatever TLS settings the file has.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,31 +9,51 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
+use nix::unistd::{User, geteuid};
+
 use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};
+use crate::cli::option_files::{self, home};
 use crate::cli::output;
 use crate::commands::error::CommandError;
 use crate::config::secrets;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use crate::core::job::spec::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
+use crate::mysql::authentication::Identity;
+use crate::mysql::error::Error;
+use crate::mysql::local_server::{listens_at, local_addresses};
 use crate::mysql::login::server_certificate;
 use crate::mysql::session::Session;
 use crate::telemetry::terminal;
+
+const ER_ACCESS_DENIED: u16 = 1045;
+const ER_ACCESS_DENIED_NO_PASSWORD: u16 = 1698;
 
 /// Logs in to the server in `url`. `side` is `source` or `target`.
 ///
 /// # Errors
 /// The server is unreachable, presents a different certificate than last time, is not accepted, or refuses the account.
 pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
+    if url.uses_socket {
+        return log_in_through_socket(url, side).await;
+    }
+    let (user, stored) = stored_account(url, side)?;
+    let local = match stored {
+        None if url.chosen_by != ChosenBy::User => passwordless_socket(url, &user).await,
+        _ => None,
+    };
     let known = KnownServers::for_user("known_servers");
     let has_own_settings = url.chosen_by == ChosenBy::User || url.password.is_some();
     let (certificate, is_new) = match (&url.certificate, url.tls) {
         (Some(given), _) if has_own_settings => (Some(given.clone()), false),
         (None, Some(TlsMode::Disabled | TlsMode::VerifyCa | TlsMode::VerifyIdentity)) if has_own_settings => (None, false),
         _ => {
-            let shown = server_certificate(&url.host, url.port)
-                .await
-                .map_err(|error| CommandError::failed(error.fault()))?;
+            let shown = match &local {
+                Some(local) => local.certificate.clone(),
+                None => server_certificate(&url.host, url.port)
+                    .await
+                    .map_err(|error| CommandError::failed(error.fault()))?,
+            };
             let is_new = known.check(&url.address(), shown.as_deref())?;
             if let Some(given) = url.certificate.as_ref().filter(|given| Some(*given) != shown.as_ref()) {
                 let repair = "correct `certificate` in the job file";
@@ -60,41 +80,31 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
         .is_some_and(|digits| accepted.contains(&url.address(), digits));
     let mut is_accepted = was_accepted || url.chosen_by != ChosenBy::JobFile { is_trusted: false };
     if !is_accepted && !has_own_settings && io::stdin().is_terminal() {
-        is_accepted = output::is_confirmed(&format!("The job's {side} is {}. Send it your password?", url.address()));
+        is_accepted = output::is_confirmed(&format!(
+            "The job's {side} is {}. Log in with your credentials?",
+            url.address()
+        ));
         if !is_accepted {
             return Err(not_accepted(url));
         }
     }
-    let (user, password) = account(url, side)?;
-    if !is_accepted && !has_own_settings && !password.is_empty() {
+    let socket = local.map(|local| local.path);
+    let password = match stored {
+        None if socket.is_none() => ask_password(url, &user, side)?,
+        stored => stored.unwrap_or_default(),
+    };
+    if !is_accepted && !has_own_settings && (socket.is_some() || !password.is_empty()) {
         return Err(not_accepted(url));
     }
-    let database = DatabaseSpec {
-        host: url.host.clone(),
-        port: url.port,
-        user,
-        password: Secret::Text(password),
-        tls: if certificate.is_some() {
-            TlsMode::Required
-        } else {
-            url.tls.unwrap_or_default()
-        },
-        tls_ca: url.ca.clone(),
-        tls_certificate: certificate,
-        ignores_binlog: false,
+    let verified = DatabaseUrl {
+        certificate,
+        socket,
+        ..url.clone()
     };
-    let session = Session::connect(&database).await.map_err(|error| {
-        const ACCESS_DENIED: u16 = 1045;
-        let mut fault = error.fault();
-        if error.server_code() == Some(ACCESS_DENIED) {
-            fault.fix = format!(
-                "check the user and the password, which is read from the URL, {}, MYSQL_PWD, ~/.my.cnf or a prompt",
-                variable(side)
-            )
-            .into();
-        }
-        CommandError::failed(fault)
-    })?;
+    let database = database_at(&verified, &user, password);
+    let session = Session::connect(&database)
+        .await
+        .map_err(|error| login_failure(&error, url, side))?;
     if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_new && is_accepted) {
         terminal::eprint_line(&match known.add(&url.address(), digits) {
             Ok(()) => format!("  It is now remembered in {}.", known.file.display()),
@@ -113,6 +123,97 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
     Ok((database, session))
 }
 
+/// Asks for a password only if the server does not accept the operating system user. It never falls back to TCP, where a different
+/// server may be listening.
+async fn log_in_through_socket(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
+    let system_user = || Some(User::from_uid(geteuid()).ok()??.name);
+    let url = &DatabaseUrl {
+        socket: Some(url.socket.clone().unwrap_or_else(option_files::socket)),
+        user: url.user.clone().or_else(|| default_user(url)).or_else(system_user),
+        ..url.clone()
+    };
+    let (user, stored) = stored_account(url, side)?;
+    let can_ask = stored.is_none() && io::stdin().is_terminal();
+    let mut database = database_at(url, &user, stored.unwrap_or_default());
+    let mut session = Session::connect(&database).await;
+    if can_ask && session.as_ref().is_err_and(is_access_denied) {
+        database = database_at(url, &user, ask_password(url, &user, side)?);
+        session = Session::connect(&database).await;
+    }
+    Ok((database, session.map_err(|error| login_failure(&error, url, side))?))
+}
+
+struct LocalSocket {
+    path: PathBuf,
+    /// SHA-256 of the certificate that the server presents there; `None` without TLS.
+    certificate: Option<String>,
+}
+
+/// Returns this machine's default socket, if it belongs to the server at `url` and `user` needs no password there.
+async fn passwordless_socket(url: &DatabaseUrl, user: &str) -> Option<LocalSocket> {
+    let addresses = local_addresses(&url.host).await?;
+    let path = option_files::socket();
+    let local = DatabaseUrl {
+        socket: Some(path.clone()),
+        tls: None,
+        certificate: None,
+        ..url.clone()
+    };
+    let mut session = Session::connect(&database_at(&local, user, String::new())).await.ok()?;
+    let is_same_server = listens_at(&mut session, &addresses, url.port).await.unwrap_or(false);
+    let identity = session.identity().cloned();
+    session.close().await;
+    match identity? {
+        Identity::Socket { certificate } if is_same_server => Some(LocalSocket { path, certificate }),
+        _ => None,
+    }
+}
+
+fn database_at(url: &DatabaseUrl, user: &str, password: String) -> DatabaseSpec {
+    DatabaseSpec {
+        host: url.host.clone(),
+        port: url.port,
+        user: user.to_owned(),
+        password: Secret::CommandLine(Box::new(CommandLineLogin {
+            password,
+            socket: url.socket.clone(),
+            allows_cleartext: url.allows_cleartext,
+        })),
+        tls: if url.certificate.is_some() {
+            TlsMode::Required
+        } else {
+            url.tls.unwrap_or_default()
+        },
+        tls_ca: url.ca.clone(),
+        tls_certificate: url.certificate.clone(),
+        ignores_binlog: false,
+    }
+}
+
+fn is_access_denied(error: &Error) -> bool {
+    matches!(error.server_code(), Some(ER_ACCESS_DENIED | ER_ACCESS_DENIED_NO_PASSWORD))
+}
+
+fn login_failure(error: &Error, url: &DatabaseUrl, side: &str) -> CommandError {
+    let fix = match error.server_code() {
+        Some(ER_ACCESS_DENIED) => format!(
+            "check the user and the password, which is read from the URL, {}, MYSQL_PWD, ~/.my.cnf or a prompt",
+            variable(side)
+        )
+        .into(),
+        Some(ER_ACCESS_DENIED_NO_PASSWORD) => {
+            "if the account logs in through the Unix socket, run the command on the server's machine as \
+             the operating system user of that name, without a password; in a URL, write `localhost` without a port"
+                .into()
+        }
+        None if url.uses_socket && error.is_connection_gone() => {
+            "`localhost` means the server's Unix socket: add ?socket=PATH for another path, or write 127.0.0.1 for TCP".into()
+        }
+        _ => error.fix(),
+    };
+    CommandError::failed(Fault { fix, ..error.fault() })
+}
+
 fn not_accepted(url: &DatabaseUrl) -> CommandError {
     let address = url.address();
     CommandError::failed(Fault::new(
@@ -121,7 +222,7 @@ fn not_accepted(url: &DatabaseUrl) -> CommandError {
         "the job names a server that you have not accepted, so no password was sent",
         "",
         format!(
-            "if your password is meant for this server, add --trust-server {}",
+            "if you want to log in to this server, add --trust-server {}",
             secrets::shell_word(&address)
         ),
     ))
@@ -144,6 +245,13 @@ fn impersonation(address: &str, shown: Option<&str>, expected: &str, repair: &st
 
 /// Returns the user and the password, which is empty if none is found and there is no terminal to ask on.
 pub(super) fn account(url: &DatabaseUrl, side: &str) -> Result<(String, String), CommandError> {
+    let (user, stored) = stored_account(url, side)?;
+    let password = stored.map_or_else(|| ask_password(url, &user, side), Ok)?;
+    Ok((user, password))
+}
+
+/// Returns the user, and the password if the URL, the environment or ~/.my.cnf has one.
+fn stored_account(url: &DatabaseUrl, side: &str) -> Result<(String, Option<String>), CommandError> {
     let from_environment = |name: &str| std::env::var(name).ok();
     let is_mysql = url.kind == UrlKind::Mysql;
     let mut options = options_for(url);
@@ -158,17 +266,19 @@ pub(super) fn account(url: &DatabaseUrl, side: &str) -> Result<(String, String),
     let found = found
         .or_else(|| from_environment("MYSQL_PWD").filter(|_| is_mysql))
         .or(options.remove("password"));
-    let password = match found {
-        None if io::stdin().is_terminal() => {
-            let terminal = console::Term::stderr();
-            let typed = terminal
-                .write_str(&format!("Password for {user}@{}: ", url.address()))
-                .and_then(|()| terminal.read_secure_line());
-            typed.map_err(|error| CommandError::local("password", &error.to_string(), "", &format!("set {}", variable(side))))?
-        }
-        found => found.unwrap_or_default(),
-    };
-    Ok((user, password))
+    Ok((user, found))
+}
+
+/// Returns an empty password if there is no terminal.
+fn ask_password(url: &DatabaseUrl, user: &str, side: &str) -> Result<String, CommandError> {
+    if !io::stdin().is_terminal() {
+        return Ok(String::new());
+    }
+    let terminal = console::Term::stderr();
+    let typed = terminal
+        .write_str(&format!("Password for {user}@{}: ", url.address()))
+        .and_then(|()| terminal.read_secure_line());
+    typed.map_err(|error| CommandError::local("password", &error.to_string(), "", &format!("set {}", variable(side))))
 }
 
 /// The user that ~/.my.cnf names for this server.
@@ -179,7 +289,7 @@ pub(super) fn default_user(url: &DatabaseUrl) -> Option<String> {
 /// Returns the client options from `~/.my.cnf`.
 /// They are ignored if they are for a different server or account, so that their password is not sent to this server.
 fn options_for(url: &DatabaseUrl) -> BTreeMap<String, String> {
-    let options = client_options(&fs::read_to_string(home().join(".my.cnf")).unwrap_or_default());
+    let options = option_files::user_options();
     let differs = |key: &str, own: Option<&str>| options.get(key).zip(own).is_some_and(|(written, own)| written != own);
     let applies = url.kind == UrlKind::Mysql && !differs("host", Some(&url.host)) && !differs("user", url.user.as_deref());
     if applies { options } else { BTreeMap::new() }
@@ -187,41 +297,6 @@ fn options_for(url: &DatabaseUrl) -> BTreeMap<String, String> {
 
 fn variable(side: &str) -> String {
     format!("PEER_{}_PASSWORD", side.to_uppercase())
-}
-
-fn home() -> PathBuf {
-    std::env::home_dir().unwrap_or_default()
-}
-
-/// Reads the `[client]` group of an option file (MySQL manual, "Using Option Files"). `!include` is not followed.
-fn client_options(text: &str) -> BTreeMap<String, String> {
-    let mut options = BTreeMap::new();
-    let mut is_client = false;
-    for line in text.lines().map(str::trim) {
-        if let Some(group) = line.strip_prefix('[') {
-            is_client = group.to_lowercase().starts_with("client]");
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_client && !line.starts_with(['#', ';'])) {
-            options.insert(key.trim().to_owned(), option_value(value.trim()));
-        }
-    }
-    options
-}
-
-fn option_value(written: &str) -> String {
-    let quote = written.chars().next().filter(|c| ['"', '\''].contains(c));
-    let mut value = String::new();
-    let mut rest = written.chars().skip(usize::from(quote.is_some()));
-    while let Some(c) = rest.next().filter(|c| *c != quote.unwrap_or('#')) {
-        match if c == '\\' { rest.next() } else { None } {
-            None => value.push(c),
-            Some(escaped @ ('\\' | '"' | '\'')) => value.push(escaped),
-            Some('s') => value.push(' '),
-            Some('t') => value.push('\t'),
-            Some('n') => value.push('\n'),
-            Some(other) => value.extend(['\\', other]),
-        }
-    }
-    if quote.is_some() { value } else { value.trim_end().to_owned() }
 }
 
 /// A file with a line `HOST:PORT sha256:…` for each server that the user has logged in to.
@@ -279,17 +354,5 @@ impl KnownServers {
             .create(true)
             .open(&self.file)?
             .write_all(format!("{address} sha256:{digits}\n").as_bytes())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_option_file_like_mysql_client() {
-        let text = "[mysqld]\nuser = mysql\n[client]\n#host=a\nuser = me # comment\npassword = \"a#b\\\\c\\sd\" # comment\n[mysqldump]\npassword=x\n";
-        let expected = [("password", "a#b\\c d"), ("user", "me")].map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(client_options(text), BTreeMap::from(expected));
     }
 }

@@ -6,14 +6,14 @@
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
-use crate::cli::runtime::command_runtime;
+use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates};
 use crate::commands::error::CommandError;
-use crate::config::secrets::{self, ListedSecret, NewPassword, SecretError, SecretStore, fingerprint, parse_endpoint};
+use crate::config::secrets::{self, ListedSecret, NewPassword, SecretError, SecretStore, parse_endpoint};
+use crate::config::server_trust::ServerTrust;
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::mysql::login::server_certificate;
 use crate::node;
 use crate::node::flags::NodeFlags;
 use crate::telemetry::terminal;
@@ -26,6 +26,7 @@ const PASSWORD_BYTES_MAX: u64 = 4 << 10;
 pub enum SecretCommand {
     /// Store a password on this machine, for the given databases only; the password is read from a prompt or from standard input
     #[command(after_help = "Example: peer secret set orders-src --for 172.100.9.1:3306 --use read")]
+    #[command(group(ArgGroup::new("passwordless").args(["client_cert", "socket"]).multiple(true)))]
     Set {
         /// The name by which jobs refer to the secret: password = { secret = "NAME" }
         name: String,
@@ -38,9 +39,8 @@ pub enum SecretCommand {
         /// Allow only this schema (a trailing * is a wildcard); may be repeated [default: all, or the current setting]
         #[arg(long = "schema", value_name = "SCHEMA")]
         schemas: Vec<String>,
-        /// The server's certificate fingerprint, sha256:… [default: the certificate that the server presents now]
-        #[arg(long = "certificate", value_name = "SHA256")]
-        certificates: Vec<String>,
+        #[command(flatten)]
+        trust: Box<TrustFlags>,
         /// A file that contains the password, instead of a prompt
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
@@ -50,8 +50,8 @@ pub enum SecretCommand {
         /// The private key of that certificate
         #[arg(long, value_name = "FILE", requires = "client_cert")]
         client_key: Option<PathBuf>,
-        /// Store only the client certificate, for Kafka brokers that need no SASL login
-        #[arg(long, requires = "client_cert", conflicts_with = "password_file")]
+        /// Store no password, for a socket login or for Kafka brokers that need only the client certificate
+        #[arg(long, requires = "passwordless", conflicts_with = "password_file")]
         no_password: bool,
         /// Where the peer is.
         #[command(flatten)]
@@ -77,11 +77,13 @@ pub enum SecretCommand {
         #[command(flatten)]
         place: SecretLocation,
     },
-    /// Trust the certificates that a secret's databases present now
+    /// Trust the certificates that a secret's databases present now, or the CA that issues them
     #[command(after_help = "Example: peer secret trust orders-src")]
     Trust {
         /// Name of the secret
         name: String,
+        #[command(flatten)]
+        ca: CaFlags,
         /// Where the peer is.
         #[command(flatten)]
         place: SecretLocation,
@@ -116,7 +118,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             endpoints,
             uses,
             schemas,
-            certificates,
+            trust,
             password_file,
             client_cert,
             client_key,
@@ -137,13 +139,6 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 None if *no_password => NewPassword::Text(String::new()),
                 None => NewPassword::Text(read_password(name)?),
             };
-            let certificates = match certificates.as_slice() {
-                [] if *uses == [SecretUse::Mask] => Vec::new(),
-                [] => Some(fetch_certificates(&endpoints, name)?)
-                    .filter(|shown| !shown.is_empty())
-                    .unwrap_or_else(|| trusted_certificates(&store, name, &endpoints)),
-                given => given.iter().map(|text| certificate(text)).collect::<Result<_, _>>()?,
-            };
             // Keep the existing uses and schemas unless new ones are given, so that changing the password does not widen what the
             // secret allows.
             let before = store
@@ -151,8 +146,13 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 .into_iter()
                 .flatten()
                 .find(|secret| secret.name == *name)
-                .unwrap_or_default()
-                .policy;
+                .unwrap_or_default();
+            let trust = if *uses == [SecretUse::Mask] {
+                ServerTrust::default()
+            } else {
+                trust.resolve(name, &endpoints, &before)?
+            };
+            let before = before.policy;
             if before.uses().contains(&SecretUse::Mask) {
                 require_same_key(&store, name, &password)?;
             }
@@ -168,7 +168,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             };
             let policy = SecretPolicy::new(uses, schemas);
             terminal::eprint_line(&format!("The secret allows {policy}."));
-            let written = store.set(name, &endpoints, &certificates, &policy, password);
+            let written = store.set(name, &endpoints, &trust, &policy, password);
             let written = written.and_then(|file| {
                 if client_files.is_empty() {
                     Ok(file)
@@ -177,14 +177,14 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 }
             });
             let file = written.map_err(|error| refuse(name, &error))?;
-            let key = if *no_password {
+            let key = if *no_password && trust.socket.is_none() {
                 "client_certificate"
             } else if policy.uses().iter().eq([&SecretUse::Mask]) {
                 "hash"
             } else {
                 "password"
             };
-            print_result(name, key, &endpoints, &certificates, &file, is_json);
+            print_result(name, key, &endpoints, &trust.certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::Allow {
@@ -203,11 +203,15 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             });
             Ok(())
         }
-        SecretCommand::Trust { name, place } => {
+        SecretCommand::Trust { name, ca, place } => {
             let store = store(place)?;
             let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
-            let certificates = fetch_certificates(&endpoints, name)?;
-            if certificates.is_empty() {
+            let ca = ca.resolve(&endpoints)?;
+            let certificates = match ca {
+                Some(_) => Vec::new(),
+                None => fetch_certificates(&endpoints, name)?,
+            };
+            if ca.is_none() && certificates.is_empty() {
                 return Err(CommandError::local(
                     &format!("secret `{name}`"),
                     "none of the secret's databases presented a certificate",
@@ -215,7 +219,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                     "run the command on a machine that can reach the database; nothing was changed",
                 ));
             }
-            let file = store.trust(name, &certificates).map_err(|error| refuse(name, &error))?;
+            let file = store.trust(name, &certificates, ca).map_err(|error| refuse(name, &error))?;
             print_result(name, "password", &endpoints, &certificates, &file, is_json);
             Ok(())
         }
@@ -270,69 +274,18 @@ fn print_result(name: &str, key: &str, endpoints: &[String], certificates: &[Str
     ));
 }
 
-/// Returns the certificates that the existing secret trusts, if its endpoints are unchanged. `peer secret set` keeps these if it
-/// cannot fetch a certificate from any server, which is always the case for Kafka brokers.
-fn trusted_certificates(store: &SecretStore, name: &str, endpoints: &[String]) -> Vec<String> {
-    let mut secrets = store.list().into_iter().flatten();
-    let known = secrets.find(|secret| secret.name == name && secret.endpoints == endpoints);
-    known.map(|secret| secret.certificates).unwrap_or_default()
-}
-
-/// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.
-fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
-    let runtime = command_runtime()?;
-    let mut certificates = Vec::new();
-    for endpoint in endpoints {
-        let (host, port) = endpoint.rsplit_once(':').unwrap_or((endpoint, ""));
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let shown = runtime.block_on(server_certificate(host, port.parse().unwrap_or_default()));
-        terminal::eprint_line(&match &shown {
-            Ok(Some(digits)) => format!(
-                "{endpoint} presents the certificate sha256:{digits}; the secret is used with no other server\n  to verify \
-                 it, run `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` on the database's machine"
-            ),
-            Ok(None) => {
-                format!(
-                    "{endpoint} has no TLS: an account can log in only while the server has its password cached \
-                    (docs/operations/secrets.md)"
-                )
-            }
-            Err(error) => {
-                let error = error.message().reveal().to_owned();
-                format!(
-                    "{error}\n  the server's certificate is not known yet: run `peer secret trust {name}` when the server is \
-                     reachable\n  for a Kafka broker, this failure is expected and harmless (docs/guides/kafka.md)"
-                )
-            }
-        });
-        certificates.extend(shown.ok().flatten());
-    }
-    certificates.sort();
-    certificates.dedup();
-    Ok(certificates)
-}
-
-fn certificate(text: &str) -> Result<String, CommandError> {
-    fingerprint(text).ok_or_else(|| {
-        CommandError::usage(
-            "--certificate",
-            &format!("`{text}`"),
-            "`sha256:` and 64 hexadecimal digits",
-            "--certificate sha256:$(openssl x509 -noout -fingerprint -sha256 -in server-cert.pem | cut -d= -f2)",
-        )
-    })
-}
-
 fn line(secret: &ListedSecret) -> String {
     let file = secret.password_file.as_ref().map(|path| format!(" from {}", path.display()));
     let problem = secret.problem.as_ref().map(|problem| format!(" NOT USED: {problem}"));
-    let proof = if secret.certificates.is_empty() {
-        " (no certificate known)"
-    } else {
-        ""
+    let proof = match (&secret.trust.socket, &secret.trust.ca) {
+        (Some(socket), _) => format!(" (as {} through {})", socket.user, socket.path.display()),
+        (None, Some(ca)) => format!(" (CA {})", ca.file.display()),
+        (None, None) if secret.trust.certificates.is_empty() => " (no certificate known)".to_owned(),
+        (None, None) => String::new(),
     };
+    let cleartext = if secret.trust.cleartext { " (clear text allowed)" } else { "" };
     format!(
-        "{:<20} for {}{proof}{}: {}{}",
+        "{:<20} for {}{proof}{cleartext}{}: {}{}",
         secret.name,
         secret.endpoints.join(", "),
         file.unwrap_or_default(),
@@ -384,11 +337,6 @@ fn endpoint(text: &str) -> Result<String, CommandError> {
             "--for 10.0.0.9:3306",
         )
     })
-}
-
-fn absolute(path: &Path) -> Result<PathBuf, CommandError> {
-    std::path::absolute(path)
-        .map_err(|error| CommandError::local("--password-file", &error.to_string(), "a path", "use an absolute path"))
 }
 
 fn read_password(name: &str) -> Result<String, CommandError> {

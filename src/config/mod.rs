@@ -20,3 +20,4 @@ mod job_verify;
 pub(crate) mod link_limits;
 pub(crate) mod receivers;
 pub(crate) mod secrets;
+pub(crate) mod server_trust;

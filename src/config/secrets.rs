@@ -13,9 +13,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools;
+use rustls::RootCertStore;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::config::server_trust::{ServerTrust, SocketLogin, TrustedCa};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -39,9 +43,7 @@ pub struct SecretStore {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownPassword {
     pub text: String,
-    /// SHA-256 fingerprints, in hex, of the certificates of the servers that may receive the password. Certificates named in a
-    /// job file are not included. Otherwise the file's author could have the password sent to a server they control.
-    pub certificates: Vec<String>,
+    pub trust: ServerTrust,
     pub policy: SecretPolicy,
     /// A client certificate with its private key, as PEM.
     pub client_identity: Option<String>,
@@ -79,6 +81,8 @@ pub enum SecretError {
         /// The option of `peer secret allow` that grants the missing permission.
         option: String,
     },
+    #[error("secret `{name}` allows its Unix socket only for the account `{allowed}`")]
+    OtherSocketUser { name: String, allowed: String },
     /// The key of a hash mask is missing, too short, or not allowed as a key.
     #[error("secret `{name}` cannot be the key of a mask: {reason}")]
     NoMaskKey {
@@ -101,7 +105,7 @@ impl SecretError {
             Self::NoMaskKey { .. } => ErrorCode::MaskKeyUnusable,
             Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
-            Self::Forbidden { .. } => ErrorCode::SecretUseForbidden,
+            Self::Forbidden { .. } | Self::OtherSocketUser { .. } => ErrorCode::SecretUseForbidden,
         }
     }
 
@@ -119,6 +123,7 @@ impl SecretError {
             Self::Forbidden { name, option, .. } => {
                 format!("if that is intended, run on each machine that has the secret: peer secret allow {name} {option}")
             }
+            Self::OtherSocketUser { allowed, .. } => format!("set user = {allowed:?} in the job, or use another secret"),
             Self::Missing { name, endpoint, .. } => {
                 format!(
                     "if this peer should run the task, copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
@@ -148,7 +153,7 @@ impl SecretError {
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
-            Self::Forbidden { .. } | Self::NoMaskKey { .. } => "a secret that allows this use",
+            Self::Forbidden { .. } | Self::OtherSocketUser { .. } | Self::NoMaskKey { .. } => "a secret that allows this use",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
         Fault::new(self.code(), object, self.to_string(), expected, self.fix())
@@ -174,8 +179,8 @@ pub struct ListedSecret {
     pub name: String,
     /// The databases that may receive the password.
     pub endpoints: Vec<String>,
-    /// SHA-256 of the trusted certificates of those databases.
-    pub certificates: Vec<String>,
+    #[serde(flatten)]
+    pub trust: ServerTrust,
     #[serde(flatten)]
     pub policy: SecretPolicy,
     /// The path of a separate password file. `None` if the password is stored in the secret's own file.
@@ -200,9 +205,22 @@ struct SecretFile {
     password_file: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     client_certificate_files: Vec<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    cleartext: bool,
+    ca: Option<TrustedCa>,
+    socket: Option<SocketLogin>,
 }
 
 impl SecretFile {
+    fn trust(&self) -> ServerTrust {
+        ServerTrust {
+            certificates: self.certificates.clone(),
+            ca: self.ca.clone(),
+            socket: self.socket.clone(),
+            cleartext: self.cleartext,
+        }
+    }
+
     fn policy(&self) -> SecretPolicy {
         SecretPolicy::new(self.uses.iter().copied(), self.schemas.clone())
     }
@@ -245,13 +263,13 @@ impl SecretStore {
             if !allows_endpoint(&secret.endpoints, endpoint) {
                 return Err(endpoint_denied(name, endpoint));
             }
-            let certificates = secret.certificates.clone();
+            let trust = secret.trust();
             let policy = secret.policy();
             return Ok(KnownPassword {
                 policy,
                 client_identity: read_pem(&secret.client_certificate_files)?,
                 text: password_of(&file, secret)?,
-                certificates,
+                trust,
             });
         }
         let in_variable = self.variable_of(name);
@@ -294,10 +312,7 @@ impl SecretStore {
                         .map(PathBuf::from)
                         .collect::<Vec<_>>(),
                 )?,
-                certificates: listed("_CERTIFICATE")
-                    .split(',')
-                    .filter_map(|one| fingerprint(one.trim()))
-                    .collect(),
+                trust: trust_from_environment(&in_variable, &variable)?,
             })
         } else {
             Err(endpoint_denied(name, endpoint))
@@ -309,7 +324,7 @@ impl SecretStore {
         &self,
         name: &str,
         endpoints: &[String],
-        certificates: &[String],
+        trust: &ServerTrust,
         policy: &SecretPolicy,
         password: NewPassword,
     ) -> Result<PathBuf, SecretError> {
@@ -319,7 +334,10 @@ impl SecretStore {
         };
         let secret = SecretFile {
             endpoints: endpoints.to_vec(),
-            certificates: certificates.to_vec(),
+            certificates: trust.certificates.clone(),
+            ca: trust.ca.clone(),
+            socket: trust.socket.clone(),
+            cleartext: trust.cleartext,
             uses: policy.uses().clone(),
             schemas: policy.schemas().clone(),
             password,
@@ -341,10 +359,11 @@ impl SecretStore {
         self.save(name, &secret)
     }
 
-    /// Replaces the secret's trusted certificates. Only servers that present one of them may receive the password.
-    pub fn trust(&self, name: &str, certificates: &[String]) -> Result<PathBuf, SecretError> {
+    /// Replaces the pinned certificates and the CA by which the secret recognizes its servers.
+    pub fn trust(&self, name: &str, certificates: &[String], ca: Option<TrustedCa>) -> Result<PathBuf, SecretError> {
         let mut secret = self.read(&self.file_of(name)?)?;
         secret.certificates = certificates.to_vec();
+        secret.ca = ca;
         self.save(name, &secret)
     }
 
@@ -457,8 +476,11 @@ impl SecretStore {
             let secret = self.read(&file)?;
             listed.endpoints.clone_from(&secret.endpoints);
             listed.policy = secret.policy();
-            listed.certificates.clone_from(&secret.certificates);
+            listed.trust = secret.trust();
             listed.password_file.clone_from(&secret.password_file);
+            if let Some(ca) = &secret.ca {
+                read_ca(&ca.file)?;
+            }
             password_of(&file, secret)
         });
         listed.problem = checked.err().map(|error| error.to_string());
@@ -523,6 +545,58 @@ impl SecretStore {
             .ok_or_else(|| unusable(file, "`certificates` contains a value that is not a SHA-256 fingerprint", fix))?;
         Ok(SecretFile { certificates, ..secret })
     }
+}
+
+/// Reads the variables that begin with `prefix`, the name of the password's variable.
+fn trust_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String>) -> Result<ServerTrust, SecretError> {
+    let value = |suffix: &str| variable(&format!("{prefix}{suffix}")).filter(|value| !value.is_empty());
+    let invalid = |suffix: &str, fix: &str| {
+        unusable(
+            Path::new(&format!("{prefix}{suffix}")),
+            "the variable is missing or invalid",
+            fix,
+        )
+    };
+    let certificates = value("_CERTIFICATE").map_or(Some(Vec::new()), |list| {
+        list.split(',').map(|one| fingerprint(one.trim())).collect()
+    });
+    let socket = match value("_SOCKET") {
+        Some(path) => Some(SocketLogin {
+            path: path.into(),
+            user: value("_SOCKET_USER")
+                .ok_or_else(|| invalid("_SOCKET_USER", "set it to the account that may use the socket"))?,
+        }),
+        None => None,
+    };
+    Ok(ServerTrust {
+        certificates: certificates.ok_or_else(|| invalid("_CERTIFICATE", "list fingerprints of the form sha256:…"))?,
+        ca: value("_CA_FILE").map(|file| TrustedCa {
+            file: file.into(),
+            server_name: value("_SERVER_NAME"),
+        }),
+        socket,
+        cleartext: value("_CLEARTEXT").as_deref() == Some("true"),
+    })
+}
+
+/// Reads CA certificates from a PEM file. The file is refused if it has none, or if anyone but its owner can change it.
+pub(crate) fn read_ca(path: &Path) -> Result<RootCertStore, SecretError> {
+    let failed = |error: std::io::Error| unusable(path, &error.to_string(), "check the path, its owner and mode");
+    let file = File::open(path).map_err(failed)?;
+    if file.metadata().map_err(failed)?.mode() & 0o022 != 0 {
+        let fix = format!("chmod go-w {}", shell_word(&path.display().to_string()));
+        return Err(unusable(path, "users other than the owner can change the file", &fix));
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_reader_iter(file).map_while(Result::ok));
+    if roots.is_empty() {
+        return Err(unusable(
+            path,
+            "the file contains no certificate",
+            "provide the CA's certificate in PEM format",
+        ));
+    }
+    Ok(roots)
 }
 
 /// Gives a new file or folder the same owner as `folder`. Otherwise, if root runs `peer secret set`, the user that runs the peer
@@ -689,7 +763,13 @@ mod tests {
     fn set(store: &SecretStore, name: &str, endpoint: &str) -> PathBuf {
         let password = NewPassword::Text("pa\"ss\nword".into());
         store
-            .set(name, &[endpoint.to_owned()], &[], &SecretPolicy::default(), password)
+            .set(
+                name,
+                &[endpoint.to_owned()],
+                &ServerTrust::default(),
+                &SecretPolicy::default(),
+                password,
+            )
             .expect("is written")
     }
 
@@ -730,11 +810,32 @@ mod tests {
         };
         let found = |name: &str, endpoint: &str| store(&folder).password(name, endpoint, variables);
         let known = found("orders-src", ENDPOINT).expect("is given");
-        assert_eq!((known.text.as_str(), known.certificates), ("word", vec!["ab".repeat(32)]));
+        assert_eq!(
+            (known.text.as_str(), known.trust.certificates),
+            ("word", vec!["ab".repeat(32)])
+        );
         assert_eq!(refusal(found("orders-src", "b:1")), ErrorCode::SecretForOtherDatabase);
         assert_eq!(refusal(found("loose", ENDPOINT)), ErrorCode::SecretForOtherDatabase);
         let without = SecretStore::new(folder.path().into(), String::new());
         assert!(without.password("PEER_SECRET_LOOSE", ENDPOINT, variables).is_err());
+    }
+
+    #[test]
+    fn incomplete_trust_in_the_environment_is_refused() {
+        let trust = |variables: &[(&str, &str)]| {
+            let variables: BTreeMap<_, _> = variables.iter().copied().collect();
+            trust_from_environment("A", |name| variables.get(name).map(ToString::to_string))
+        };
+        assert!(trust(&[("A_CERTIFICATE", "sha256:typo")]).is_err());
+        assert!(trust(&[("A_SOCKET", "/run/a")]).is_err());
+        assert!(
+            trust(&[("A_SOCKET", "/run/a"), ("A_SOCKET_USER", "root")])
+                .unwrap()
+                .socket
+                .is_some()
+        );
+        let cloud = trust(&[("A_CA_FILE", "/ca.pem"), ("A_CLEARTEXT", "true")]).unwrap();
+        assert!(cloud.checks_certificate() && cloud.cleartext);
     }
 
     #[test]
@@ -771,7 +872,7 @@ mod tests {
             .set(
                 "a",
                 &[ENDPOINT.into()],
-                &[],
+                &ServerTrust::default(),
                 &SecretPolicy::default(),
                 NewPassword::File(link),
             )
@@ -792,15 +893,18 @@ mod tests {
             .set(
                 "a",
                 &[ENDPOINT.into()],
-                std::slice::from_ref(&old),
+                &ServerTrust::pinning([old.clone()]),
                 &SecretPolicy::default(),
                 password,
             )
             .expect("is written");
         let known = |store: &SecretStore| store.password("a", ENDPOINT, nothing).expect("is given");
-        assert_eq!(known(&store).certificates, [old]);
-        store.trust("a", std::slice::from_ref(&new)).expect("is written");
-        assert_eq!((known(&store).text.as_str(), known(&store).certificates), ("word", vec![new]));
+        assert_eq!(known(&store).trust.certificates, [old]);
+        store.trust("a", std::slice::from_ref(&new), None).expect("is written");
+        assert_eq!(
+            (known(&store).text.as_str(), known(&store).trust.certificates),
+            ("word", vec![new])
+        );
     }
 
     #[test]

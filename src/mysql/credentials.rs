@@ -3,11 +3,13 @@
 //! `node` registers the location of this process's secrets once (`config::secrets`), and every login looks its password up here
 //! by address. The location is global to the process, like its environment, so it is not passed through every layer.
 
+use std::path::Path;
 use std::sync::OnceLock;
 
 use itertools::Itertools;
 
 use crate::config::secrets::{self, KnownPassword, SecretError, SecretStore, shell_word};
+use crate::config::server_trust::{ServerTrust, SocketLogin};
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret, Task, TlsMode};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
@@ -36,29 +38,33 @@ pub(crate) fn inventory() -> Option<SecretInventory> {
 pub(crate) struct Credentials {
     /// The password; empty if the account has none.
     pub(crate) password: String,
-    /// SHA-256 fingerprints of the certificates that the secret pins. `None` if the password is in the job definition, in which
-    /// case the job's TLS settings verify the server.
-    certificates: Option<Vec<String>>,
+    pub(crate) trust: ServerTrust,
     pub(crate) schemas: AllowedSchemas,
     /// A client certificate with its private key, as PEM.
     pub(crate) client_identity: Option<String>,
 }
 
 impl Credentials {
-    /// Whether the secret may be used only with servers that present a pinned certificate.
+    /// Whether the secret identifies its server, by a certificate, a CA or a socket.
     pub(crate) fn is_pinned(&self) -> bool {
-        self.certificates.as_ref().is_some_and(|pinned| !pinned.is_empty())
+        self.trust.checks_certificate() || self.trust.socket.is_some()
+    }
+
+    pub(super) fn socket(&self) -> Option<&Path> {
+        self.trust.socket.as_ref().map(|socket| socket.path.as_path())
     }
 
     /// Whether the actual password may be sent to a server that presents this certificate, on a connection that meets the job's
-    /// own TLS settings.
+    /// own TLS settings. A secret's CA is checked separately, by `tls::verify_issuer`.
     pub(crate) fn trusts(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
-        match &self.certificates {
-            None => tls::verifies_identity(spec),
-            Some(pinned) if self.is_pinned() => shown.is_some_and(|shown| pinned.iter().any(|one| one == shown)),
+        match spec.password {
+            Secret::Text(_) | Secret::CommandLine(_) => tls::verifies_identity(spec),
+            Secret::Named(_) if self.is_pinned() => {
+                shown.is_some_and(|shown| self.trust.certificates.iter().any(|one| one == shown))
+            }
             // The secret pins no certificate, so a public CA must verify the host. A CA or certificate named in the job is not
             // trusted here, because the job's author could use it to have the password sent to a server that they control.
-            Some(_) => spec.tls == TlsMode::VerifyIdentity && spec.tls_ca.is_none() && spec.tls_certificate.is_none(),
+            Secret::Named(_) => spec.tls == TlsMode::VerifyIdentity && spec.tls_ca.is_none() && spec.tls_certificate.is_none(),
         }
     }
 }
@@ -72,16 +78,36 @@ pub(crate) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> 
             if known.policy.uses().iter().eq([&SecretUse::Mask]) {
                 return Err(forbidden(spec, "logging in".into(), "--use read".into()));
             }
+            if let Some(socket) = known.trust.socket.as_ref().filter(|socket| socket.user != spec.user) {
+                let error = SecretError::OtherSocketUser {
+                    name: name.clone(),
+                    allowed: socket.user.clone(),
+                };
+                return Err(secret_error(spec, error));
+            }
             Credentials {
                 schemas: known.policy.schemas().clone(),
                 password: known.text,
                 client_identity: known.client_identity,
-                certificates: Some(known.certificates),
+                trust: known.trust,
             }
         }
+        Secret::CommandLine(login) => Credentials {
+            password: login.password.clone(),
+            trust: ServerTrust {
+                socket: login.socket.clone().map(|path| SocketLogin {
+                    path,
+                    user: spec.user.clone(),
+                }),
+                cleartext: login.allows_cleartext,
+                ..ServerTrust::default()
+            },
+            client_identity: None,
+            schemas: AllowedSchemas::default(),
+        },
         Secret::Text(text) => Credentials {
             password: text.clone(),
-            certificates: None,
+            trust: ServerTrust::default(),
             client_identity: None,
             schemas: AllowedSchemas::default(),
         },
@@ -186,7 +212,7 @@ pub(crate) fn forbidden_schema(database: &DatabaseSpec, schema: &str) -> Error {
 fn forbidden(database: &DatabaseSpec, wanted: String, option: String) -> Error {
     let name = match &database.password {
         Secret::Named(name) => name.clone(),
-        Secret::Text(_) => String::new(),
+        Secret::Text(_) | Secret::CommandLine(_) => String::new(),
     };
     let known = group_primaries::resolve(database).and_then(|database| find(&database, &name));
     let allowed = known.map(|known| known.policy.to_string()).unwrap_or_default();
@@ -209,7 +235,7 @@ fn find(database: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
     known.map_err(|reason| secret_error(database, reason))
 }
 
-fn secret_error(database: &DatabaseSpec, reason: SecretError) -> Error {
+pub(super) fn secret_error(database: &DatabaseSpec, reason: SecretError) -> Error {
     Error::Secret {
         address: format!("{}:{}", database.host, database.port),
         user: database.user.clone(),

@@ -17,9 +17,10 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::mysql::authentication::Identity;
 use crate::mysql::credentials::Credentials;
 use crate::mysql::error::Error;
-use crate::mysql::login::{ClientOptions, Identity, PendingLogin};
+use crate::mysql::login::{ClientOptions, PendingLogin};
 use crate::mysql::packet_socket::{PacketSocket, Socket};
 use crate::mysql::response_guard::{ResponseBudget, ResponseGuard};
 
@@ -44,7 +45,7 @@ impl DriverProxy {
         self.budget.set(bytes);
     }
 
-    /// Whether the server's identity is verified; `None` if the login needed no password.
+    /// Whether the server's identity is verified; `None` for a login over TCP without a password.
     pub(super) fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
@@ -86,7 +87,7 @@ async fn accept_own(listener: UnixListener) -> std::io::Result<UnixStream> {
 }
 
 async fn start_proxy(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStream) -> Result<DriverProxy, Error> {
-    let server = PendingLogin::connect(spec).await?;
+    let server = PendingLogin::connect(spec, credentials.socket()).await?;
     let mut driver = PacketSocket::new(driver, "the driver".into());
     driver.write(server.greeting()).await?;
     let response = driver.read().await?;
@@ -106,7 +107,7 @@ async fn start_proxy(spec: &DatabaseSpec, credentials: &Credentials, driver: Uni
     // The task ends at most `CLOSE_TIMEOUT` after the `DriverProxy` is dropped.
     tokio::spawn(forward(driver.into_socket(), entered.packets.into_socket(), guard, is_over));
     Ok(DriverProxy {
-        identity: (!credentials.password.is_empty()).then_some(entered.identity),
+        identity: (!credentials.password.is_empty() || credentials.socket().is_some()).then_some(entered.identity),
         budget,
         _is_used: is_used,
     })

@@ -97,8 +97,8 @@ pub enum Error {
     },
     /// The server asks for the actual password, but its identity is not verified. The password was not sent.
     #[error(
-        "`{address}` asks for the actual password of `{user}`, as servers do after a restart or a wrong password; the password \
-         was not sent, because the server's identity is not verified"
+        "`{address}` asks for the actual password of `{user}`, as servers do after a restart or a wrong password, and always for \
+         `sha256_password`; the password was not sent, because the server's identity is not verified"
     )]
     UnprovenServer {
         /// `host:port`.

@@ -176,7 +176,8 @@ pub(super) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> String
     match (certificate, secret) {
         (Some(digits), Some(secret)) => format!(
             "peer secret trust {secret}\nFirst check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}. Then run \
-             the `peer secret trust` command on each machine that may run the task"
+             the `peer secret trust` command on each machine that may run the task. Add `--server-ca FILE` to accept renewed \
+             certificates too"
         ),
         (Some(digits), None) => format!(
             "certificate = \"sha256:{digits}\"\nFirst check that this is the fingerprint that {PRINT_FINGERPRINT}. Then add the \

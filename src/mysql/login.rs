@@ -1,45 +1,36 @@
-//! The only implementation of logging in to a MySQL server: TCP, TLS as the job configures it, and authentication.
+//! The only implementation of logging in to a MySQL server: TCP or a Unix socket, TLS, and authentication.
 //!
-//! The binlog dump uses the connection directly; `driver_proxy` hands it to the driver. `caching_sha2_password` and
-//! `mysql_native_password` normally authenticate without revealing the password. However, `caching_sha2_password` asks for the
-//! actual password when the account is not in the server's cache, for example after a restart. The password is sent only to a
-//! server whose identity is verified, so an impostor cannot learn it.
+//! The binlog dump uses the connection directly; `driver_proxy` hands it to the driver.
 
+use std::path::Path;
 use std::time::Duration;
 
 use mysql_common::constants::CapabilityFlags;
 use mysql_common::io::ParseBuf;
-use mysql_common::packets::{AuthPlugin, AuthSwitchRequest, HandshakePacket, HandshakeResponse, SslRequest};
+use mysql_common::packets::{AuthPlugin, HandshakePacket, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
+use rustls_pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::config::secrets::read_ca;
+use crate::config::server_trust::TrustedCa;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
-use crate::mysql::credentials::Credentials;
+use crate::core::stable_hash::hex256;
+use crate::mysql::authentication::{Authentication, Identity};
+use crate::mysql::credentials::{Credentials, secret_error};
 use crate::mysql::error::Error;
 use crate::mysql::packet_socket::PacketSocket;
-use crate::mysql::tls;
+use crate::mysql::{tls, unix_socket};
 
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 const COLLATION: u8 = 45;
 /// Idle time after which TCP keepalive probes start.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Whether the server is verified to be the one that the job names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Identity {
-    /// Verified by the server's certificate.
-    Proven,
-    /// Not verified: any server could be answering at the address.
-    Unproven {
-        /// SHA-256 of the server's certificate; `None` without TLS.
-        certificate: Option<String>,
-        /// Name of the secret in which to pin the certificate; `None` if it must be pinned in the job.
-        secret: Option<String>,
-    },
-}
 
 pub(super) struct ClientOptions {
     pub(super) capabilities: CapabilityFlags,
@@ -61,17 +52,16 @@ pub(super) struct LoggedIn {
 }
 
 impl<'a> PendingLogin<'a> {
-    /// Connects and reads the greeting.
-    pub(super) async fn connect(spec: &'a DatabaseSpec) -> Result<Self, Error> {
-        let address = format!("{}:{}", spec.host, spec.port);
-        let unreachable = |error: std::io::Error| Error::unreachable(address.clone(), error);
-        let tcp = TcpStream::connect((spec.host.as_str(), spec.port))
-            .await
-            .map_err(unreachable)?;
-        tcp.set_nodelay(true).map_err(unreachable)?;
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
-        SockRef::from(&tcp).set_tcp_keepalive(&keepalive).map_err(unreachable)?;
-        let mut packets = PacketSocket::new(tcp, address);
+    /// Connects to `socket`, or else to the host and port of `spec`, and reads the greeting.
+    pub(super) async fn connect(spec: &'a DatabaseSpec, socket: Option<&Path>) -> Result<Self, Error> {
+        let mut packets = match socket {
+            Some(path) => {
+                let address = path.display().to_string();
+                let stream = unix_socket::connect(path).await;
+                PacketSocket::new(stream.map_err(|error| Error::unreachable(address.clone(), error))?, address)
+            }
+            None => connect_tcp(spec).await?,
+        };
         let greeting = packets.read_response("connect").await?;
         Ok(Self { spec, packets, greeting })
     }
@@ -87,60 +77,28 @@ impl<'a> PendingLogin<'a> {
             mut packets,
             greeting,
         } = self;
-        let greeting: HandshakePacket<'_> = ParseBuf(&greeting)
-            .parse(())
-            .map_err(|_| packets.lost("the server did not send a valid MySQL handshake"))?;
+        let address = packets.address().to_owned();
+        let greeting = parse_greeting(&greeting, &packets)?;
         let offered = greeting.capabilities();
         let mut capabilities = terms.capabilities & offered;
         capabilities.remove(CapabilityFlags::CLIENT_SSL);
-        let mut certificate = None;
+        let mut chain = Vec::new();
         let is_offered = offered.contains(CapabilityFlags::CLIENT_SSL);
-        if credentials.is_pinned() && is_offered || tls::is_used(spec, is_offered)? {
+        if credentials.trust.checks_certificate() && is_offered || tls::is_used(spec, &address, is_offered)? {
             capabilities.insert(CapabilityFlags::CLIENT_SSL);
             let client = tls::client(spec, credentials.client_identity.as_deref())?;
             let request = SslRequest::new(capabilities, terms.packet_bytes_max, COLLATION);
             packets.write(&serialized(&request)).await?;
-            certificate = packets.secure(client, &spec.host).await?;
+            chain = packets.secure(client, &spec.host).await?;
         }
-        let identity = if capabilities.contains(CapabilityFlags::CLIENT_SSL) && credentials.trusts(spec, certificate.as_deref()) {
-            Identity::Proven
-        } else {
-            Identity::Unproven {
-                certificate,
-                secret: match &spec.password {
-                    Secret::Named(name) => Some(name.clone()),
-                    _ => None,
-                },
+        let identity = match identify(spec, credentials, &address, &chain) {
+            Ok(identity) => identity,
+            Err(error) => {
+                let terms = ClientOptions { capabilities, ..terms };
+                drop(timeout(Duration::from_secs(1), abandon(packets, terms)).await);
+                return Err(error);
             }
         };
-        if let Identity::Unproven {
-            certificate,
-            secret: Some(secret),
-        } = &identity
-            && credentials.is_pinned()
-        {
-            let address = packets.address().to_owned();
-            // The certificate is not the pinned one. Log in with a dummy user name and no password, which the server refuses
-            // cleanly. Aborting the handshake instead would count towards `max_connect_errors`.
-            let anonymous = HandshakeResponse::new(
-                None::<&[u8]>,
-                (8, 0, 0),
-                Some(&b"peer-refuses-certificate"[..]),
-                None::<Vec<u8>>,
-                Some(AuthPlugin::CachingSha2Password),
-                capabilities,
-                None,
-                terms.packet_bytes_max,
-            );
-            packets.write(&serialized(&anonymous)).await?;
-            let refusal = authenticate(&mut packets, spec, "", &identity);
-            drop(timeout(Duration::from_secs(1), refusal).await);
-            return Err(Error::PinMismatch {
-                address,
-                certificate: certificate.clone(),
-                secret: secret.clone(),
-            });
-        }
         let plugin = match greeting.auth_plugin() {
             Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
             _ => AuthPlugin::MysqlNativePassword,
@@ -160,9 +118,109 @@ impl<'a> PendingLogin<'a> {
             terms.packet_bytes_max,
         );
         packets.write(&serialized(&response)).await?;
-        let ok = authenticate(&mut packets, spec, &credentials.password, &identity).await?;
+        let authentication = Authentication {
+            address: &address,
+            user: &spec.user,
+            password: &credentials.password,
+            identity: &identity,
+            allows_cleartext: credentials.trust.cleartext,
+        };
+        let ok = authentication.run(&mut packets).await?;
         Ok(LoggedIn { packets, ok, identity })
     }
+}
+
+async fn connect_tcp(spec: &DatabaseSpec) -> Result<PacketSocket, Error> {
+    let address = format!("{}:{}", spec.host, spec.port);
+    let unreachable = |error: std::io::Error| Error::unreachable(address.clone(), error);
+    let tcp = TcpStream::connect((spec.host.as_str(), spec.port))
+        .await
+        .map_err(unreachable)?;
+    tcp.set_nodelay(true).map_err(unreachable)?;
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    SockRef::from(&tcp).set_tcp_keepalive(&keepalive).map_err(unreachable)?;
+    Ok(PacketSocket::new(tcp, address))
+}
+
+fn parse_greeting<'a>(greeting: &'a [u8], packets: &PacketSocket) -> Result<HandshakePacket<'a>, Error> {
+    ParseBuf(greeting)
+        .parse(())
+        .map_err(|_| packets.lost("the server did not send a valid MySQL handshake"))
+}
+
+/// Decides whether the server is verified. `chain` is empty without TLS. Fails if the secret is meant for a different server.
+fn identify(
+    spec: &DatabaseSpec,
+    credentials: &Credentials,
+    address: &str,
+    chain: &[CertificateDer<'_>],
+) -> Result<Identity, Error> {
+    let trust = &credentials.trust;
+    let certificate = chain.first().map(|certificate| hex256(certificate));
+    let secret = match &spec.password {
+        Secret::Named(name) => Some(name.clone()),
+        Secret::Text(_) | Secret::CommandLine(_) => None,
+    };
+    let is_trusted = certificate.is_some() && credentials.trusts(spec, certificate.as_deref());
+    if !trust.certificates.is_empty() && !is_trusted {
+        return Err(Error::PinMismatch {
+            address: address.to_owned(),
+            certificate,
+            secret: secret.unwrap_or_default(),
+        });
+    }
+    if let Some(ca) = &trust.ca {
+        require_issuer(spec, ca, chain)?;
+    }
+    Ok(if is_trusted || trust.ca.is_some() {
+        Identity::Proven
+    } else if trust.socket.is_some() {
+        Identity::Socket { certificate }
+    } else {
+        Identity::Unproven { certificate, secret }
+    })
+}
+
+fn require_issuer(spec: &DatabaseSpec, ca: &TrustedCa, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+    let roots = read_ca(&ca.file).map_err(|error| secret_error(spec, error))?;
+    let name = ca.server_name.as_ref().unwrap_or(&spec.host);
+    tls::verify_issuer(chain, roots, name).map_err(|reason| {
+        Error::refused(Fault::new(
+            ErrorCode::UnprovenServer,
+            format!("database {}:{}", spec.host, spec.port),
+            format!("the server has no valid certificate for `{name}` from the secret's CA: {reason}"),
+            "",
+            "renew the server's certificate; if its CA or its name has changed, run `peer secret trust NAME --server-ca FILE \
+             --server-name HOST`",
+        ))
+    })
+}
+
+/// Logs in with a dummy user name and no password, which the server refuses cleanly. Aborting the handshake instead would count
+/// towards `max_connect_errors`.
+async fn abandon(mut packets: PacketSocket, terms: ClientOptions) -> Result<(), Error> {
+    let anonymous = Authentication {
+        address: "",
+        user: "peer-refuses-certificate",
+        password: "",
+        identity: &Identity::Unproven {
+            certificate: None,
+            secret: None,
+        },
+        allows_cleartext: false,
+    };
+    let response = HandshakeResponse::new(
+        None::<&[u8]>,
+        (8, 0, 0),
+        Some(anonymous.user.as_bytes()),
+        None::<Vec<u8>>,
+        Some(AuthPlugin::CachingSha2Password),
+        terms.capabilities,
+        None,
+        terms.packet_bytes_max,
+    );
+    packets.write(&serialized(&response)).await?;
+    anonymous.run(&mut packets).await.map(drop)
 }
 
 /// Returns the SHA-256 of a server's certificate in hex; `None` if the server offers no TLS. Does not log in.
@@ -170,6 +228,11 @@ impl<'a> PendingLogin<'a> {
 /// # Errors
 /// The server cannot be reached, or is not a MySQL server.
 pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>, Error> {
+    issued_certificate(host, port, None).await
+}
+
+/// Like `server_certificate`, but also fails if `ca` is given and has not issued the certificate for this server.
+pub(crate) async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -> Result<Option<String>, Error> {
     let spec = DatabaseSpec {
         host: host.to_owned(),
         port,
@@ -181,13 +244,11 @@ pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>,
         ignores_binlog: false,
     };
     let inspection = async {
-        let server = PendingLogin::connect(&spec).await?;
+        let server = PendingLogin::connect(&spec, None).await?;
         let mut packets = server.packets;
-        let greeting: HandshakePacket<'_> = ParseBuf(&server.greeting)
-            .parse(())
-            .map_err(|_| packets.lost("the server did not send a valid MySQL handshake"))?;
+        let greeting = parse_greeting(&server.greeting, &packets)?;
         if !greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let capabilities =
             CapabilityFlags::CLIENT_PROTOCOL_41 | CapabilityFlags::CLIENT_SECURE_CONNECTION | CapabilityFlags::CLIENT_SSL;
@@ -202,61 +263,11 @@ pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>,
         format!("{host}:{port}"),
         format!("no answer within {} s", INSPECTION_TIMEOUT.as_secs()),
     );
-    timeout(INSPECTION_TIMEOUT, inspection).await.unwrap_or(Err(late))
-}
-
-/// Runs the authentication exchange to its end, and returns the server's last packet.
-async fn authenticate(
-    packets: &mut PacketSocket,
-    spec: &DatabaseSpec,
-    password: &str,
-    identity: &Identity,
-) -> Result<Vec<u8>, Error> {
-    loop {
-        let packet = packets.read_response("connect").await?;
-        match packet.first_chunk() {
-            Some([0, _]) => return Ok(packet),
-            // Fast authentication succeeded: the scramble matched the server's cache.
-            Some([1, 3]) => {}
-            // Full authentication: the server asks for the actual password.
-            Some([1, 4]) => match identity {
-                Identity::Unproven { certificate, secret } if !password.is_empty() => {
-                    // Send an empty password, which the server refuses cleanly. Disconnecting instead would count as an aborted
-                    // connection, and after a hundred of those the server blocks this host (`max_connect_errors`).
-                    packets.write(&[0]).await?;
-                    drop(packets.read_response("connect").await);
-                    return Err(Error::UnprovenServer {
-                        address: packets.address().to_owned(),
-                        user: spec.user.clone(),
-                        certificate: certificate.clone(),
-                        secret: secret.clone(),
-                    });
-                }
-                _ => packets.write(&[password.as_bytes(), &[0]].concat()).await?,
-            },
-            Some([0xfe, _]) => {
-                let request: AuthSwitchRequest<'_> = ParseBuf(&packet)
-                    .parse(())
-                    .map_err(|_| packets.lost("the server sent an invalid authentication switch request"))?;
-                let plugin = match request.auth_plugin() {
-                    AuthPlugin::CachingSha2Password => AuthPlugin::CachingSha2Password,
-                    AuthPlugin::MysqlNativePassword => AuthPlugin::MysqlNativePassword,
-                    other => {
-                        // For a user that does not exist, the server picks an arbitrary plugin and refuses any response. Send a
-                        // dummy response first, so that this case is reported as a refused login rather than an unsupported
-                        // plugin.
-                        let name = String::from_utf8_lossy(other.as_bytes()).into_owned();
-                        packets.write(&[0]).await?;
-                        packets.read_response("connect").await?;
-                        return Err(packets.lost(&format!("the account's authentication plugin `{name}` is not supported")));
-                    }
-                };
-                let proof = plugin.gen_data(Some(password), request.plugin_data());
-                packets.write(proof.as_deref().unwrap_or_default()).await?;
-            }
-            _ => return Err(packets.lost("the server sent an unexpected response during authentication")),
-        }
+    let chain = timeout(INSPECTION_TIMEOUT, inspection).await.unwrap_or(Err(late))?;
+    if let Some(ca) = ca {
+        require_issuer(&spec, ca, &chain)?;
     }
+    Ok(chain.first().map(|certificate| hex256(certificate)))
 }
 
 /// Serializes a value as a packet body.

@@ -2,6 +2,7 @@
 
 pub mod activity;
 mod address_check;
+pub mod authentication;
 pub mod canonical;
 pub(crate) mod credentials;
 pub(crate) mod cutover;
@@ -13,6 +14,7 @@ pub mod expiry;
 pub mod flavor;
 pub(crate) mod grants;
 pub(crate) mod group_primaries;
+pub(crate) mod local_server;
 pub mod login;
 pub(crate) mod meta_schema;
 pub(crate) mod objects;
@@ -32,6 +34,7 @@ pub mod stages;
 mod storage_engine;
 pub(crate) mod suggested_sql;
 mod tls;
+mod unix_socket;
 pub(crate) mod verify;
 
 /// Returns this machine's time in microseconds since the Unix epoch. A row that is read from a table gets this as its commit time.

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 
-use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::dump_feed::{FeedError, server_error};
 
@@ -37,13 +36,13 @@ impl PacketSocket {
         }
     }
 
-    /// `host:port`, for errors.
+    /// `host:port` or the path of a Unix socket, for errors.
     pub(super) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Switches to TLS, and returns the SHA-256 of the server's certificate in hex.
-    pub(super) async fn secure(&mut self, client: Arc<ClientConfig>, host: &str) -> Result<Option<String>, Error> {
+    /// Switches to TLS, and returns the server's certificate followed by its intermediates.
+    pub(super) async fn secure(&mut self, client: Arc<ClientConfig>, host: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
         let no_tls = |reason: String| Error::Tls {
             address: self.address.clone(),
             reason,
@@ -55,13 +54,9 @@ impl PacketSocket {
         let plain = std::mem::replace(&mut self.socket, Box::new(tokio::io::empty()));
         let secure = TlsConnector::from(client).connect(name, plain).await;
         let secure = secure.map_err(|error| no_tls(error.to_string()))?;
-        let certificate = secure
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(|chain| Some(hex256(chain.first()?)));
+        let chain = secure.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         self.socket = Box::new(secure);
-        Ok(certificate)
+        Ok(chain)
     }
 
     pub(super) async fn command(&mut self, body: &[u8]) -> Result<(), Error> {

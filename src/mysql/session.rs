@@ -24,12 +24,12 @@ use crate::core::redactable::Redactable;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::uuid_of;
 use crate::core::stream::origin::Origin;
+use crate::mysql::authentication::Identity;
 use crate::mysql::credentials::{Credentials, credentials_of};
 use crate::mysql::driver_proxy::{self, DriverProxy};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::hosting::{self, Hosting};
 use crate::mysql::flavor::{Flavor, SUPPORTED};
-use crate::mysql::login::Identity;
 use crate::mysql::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
 use crate::mysql::{group_primaries, quote};
 
@@ -485,7 +485,7 @@ impl Session {
         &self.address
     }
 
-    /// Returns whether the server's identity is verified; `None` if the login needed no password.
+    /// Returns whether the server's identity is verified; `None` for a login over TCP without a password.
     pub fn identity(&self) -> Option<&Identity> {
         self.proxy.identity()
     }

@@ -8,21 +8,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use crate::core::job::spec::{DatabaseSpec, TlsMode};
 use crate::mysql::error::Error;
 use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
 
-/// `host:port` of each server that has offered TLS to this process. It grows by one entry per database that a job uses.
+/// The address of each server that has offered TLS to this process. It grows by one entry per database that a job uses.
 static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Decides whether a connection switches to TLS. `preferred` allows an unencrypted connection only if the server has never
 /// offered TLS to this process. Otherwise an attacker could strip the offer and read all later traffic.
-pub(super) fn is_used(spec: &DatabaseSpec, is_offered: bool) -> Result<bool, Error> {
-    let address = format!("{}:{}", spec.host, spec.port);
+pub(super) fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
+    let address = address.to_owned();
     let mut offered = OFFERED.lock();
     match spec.tls {
         TlsMode::Disabled => Ok(false),
@@ -39,6 +40,17 @@ pub(super) fn is_used(spec: &DatabaseSpec, is_offered: bool) -> Result<bool, Err
 /// Whether the job's TLS settings verify the server's identity.
 pub(super) fn verifies_identity(spec: &DatabaseSpec) -> bool {
     spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
+}
+
+/// Checks that one of `roots` has issued the first certificate of `chain` for `name`, and that the certificate is valid now.
+/// The error is the reason why not.
+pub(super) fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &str) -> Result<(), String> {
+    let (certificate, intermediates) = chain.split_first().ok_or("the server does not offer TLS")?;
+    let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
+    CertificateVerifier::new(CertificatePolicy::Signed(roots, NameCheck::Host), None)
+        .verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now())
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 /// Builds the TLS client configuration. `identity` is a client certificate with its private key, as PEM.

@@ -83,7 +83,7 @@ const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("clap::", &["api", "cli", "commands", "node"]),
     ("hyper::", &["api", "cli"]),
     ("ureq::", &["alerting"]),
-    ("nix::", &["alerting", "api", "cli", "node"]),
+    ("nix::", &["alerting", "api", "cli", "mysql", "node"]),
 ];
 
 struct Source {

@@ -6,7 +6,7 @@ use crate::support;
 use std::net::UdpSocket;
 
 use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
-use peer::mysql::login::Identity;
+use peer::mysql::authentication::Identity;
 use peer::mysql::session::Session;
 
 use support::accounts;

@@ -23,12 +23,14 @@ use crate::cli::init::{NewJob, print_job};
 use crate::cli::login;
 use crate::commands::error::CommandError;
 use crate::config::secrets::KnownPassword;
+use crate::config::server_trust::ServerTrust;
 use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::ids::JobName;
 use crate::core::inventory::{ItemFilter, ItemPattern};
-use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint};
+use crate::core::job::spec::{DatabaseSpec, StartPoint};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::hash64;
+use crate::mysql::credentials::credentials_of;
 use crate::mysql::session::Session;
 use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
@@ -43,7 +45,8 @@ not written meanwhile. Run it again to resume an interrupted copy.
 A PATTERN is [KIND:]SCHEMA[.NAME], or [KIND:]NAME if the URL names a schema.
 It may contain * and ?. Examples: shop.log_*, trigger:*, account:web@%.
 A password is read from the URL, PEER_SOURCE_PASSWORD or PEER_TARGET_PASSWORD,
-MYSQL_PWD, ~/.my.cnf, or a prompt. No cluster is needed.";
+MYSQL_PWD, ~/.my.cnf, or a prompt. The host localhost without a port means the
+Unix socket; ?socket=PATH selects another one. No cluster is needed.";
 
 /// Copy a schema or a server, without a cluster
 #[derive(Clone, Debug, Args)]
@@ -176,6 +179,14 @@ impl CopyCommand {
                 "copy to another server",
             ));
         }
+        // A job tells its servers apart by their addresses. Behind a socket, the address is only a label.
+        if source.address() == target.address() {
+            for (url, label) in [(&mut source, "source-socket"), (&mut target, "target-socket")] {
+                if url.uses_socket {
+                    url.host = label.to_owned();
+                }
+            }
+        }
         session::prepare(&mut source_session).await.map_err(failed)?;
         let job = self.job(&source, &target);
         let schema = source.path.as_deref();
@@ -281,7 +292,7 @@ async fn connect_url(
     let policy = SecretPolicy::new([SecretUse::Read, SecretUse::Write], AllowedSchemas::default());
     let mut password = KnownPassword {
         text: String::new(),
-        certificates: Vec::new(),
+        trust: ServerTrust::default(),
         policy,
         client_identity: None,
     };
@@ -292,10 +303,10 @@ async fn connect_url(
         return Ok((password, None));
     }
     let (database, session) = login::log_in(url, side).await?;
-    if let Secret::Text(text) = &database.password {
-        password.text.clone_from(text);
-    }
-    password.certificates.extend(database.tls_certificate.clone());
+    let credentials = credentials_of(&database).map_err(failed)?;
+    password.text = credentials.password;
+    password.trust = credentials.trust;
+    password.trust.certificates.extend(database.tls_certificate.clone());
     url.user = Some(database.user.clone());
     Ok((password, Some((database, session))))
 }

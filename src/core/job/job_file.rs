@@ -200,6 +200,7 @@ impl JobFile {
         self.key_if("user", &database.user, !database.user.is_empty());
         match &database.password {
             Secret::Text(text) => self.key_if("password", REDACTED, !text.is_empty()),
+            Secret::CommandLine(_) => self.key("password", REDACTED),
             Secret::Named(name) if database.certificate_secret().is_some() => {
                 self.key("client_certificate", json!({ "secret": name }));
             }

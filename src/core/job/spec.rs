@@ -442,6 +442,17 @@ pub enum Secret {
     /// Name of a secret. Each machine restricts the databases to which the secret may be sent (`config::secrets`).
     #[serde(rename = "secret")]
     Named(String),
+    /// The login of the user who runs a command such as `peer copy`. It cannot be serialized, so no job or request can contain it.
+    #[serde(skip)]
+    CommandLine(Box<CommandLineLogin>),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct CommandLineLogin {
+    pub password: String,
+    /// A Unix socket that is used instead of the host and port.
+    pub socket: Option<std::path::PathBuf>,
+    pub allows_cleartext: bool,
 }
 
 impl std::fmt::Debug for Secret {

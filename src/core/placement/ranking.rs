@@ -246,7 +246,7 @@ impl RequiredSecret {
     fn all(spec: &JobSpec, task: Task, roster: &[Member]) -> Vec<Self> {
         let password = match &spec.database(task).password {
             Secret::Named(name) => Some(name.as_str()),
-            Secret::Text(_) => None,
+            Secret::Text(_) | Secret::CommandLine(_) => None,
         };
         let keys = spec.selection.mask_secrets().into_iter().filter(|_| task == Task::Source);
         let names = password.into_iter().chain(keys);

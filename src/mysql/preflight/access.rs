@@ -11,12 +11,12 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
+use crate::mysql::authentication::Identity;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::pin_fix;
-use crate::mysql::flavor::SUPPORTED;
 use crate::mysql::flavor::hosting::Hosting;
+use crate::mysql::flavor::SUPPORTED;
 use crate::mysql::grants::Grants;
-use crate::mysql::login::Identity;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::binlog_end;
@@ -78,7 +78,7 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
     if !protocol.is_empty() {
         return Ok(check.ok(protocol));
     }
-    if is_loopback(&endpoint.host) {
+    if is_loopback(&endpoint.host) || matches!(session.identity(), Some(Identity::Socket { .. })) {
         return Ok(check.ok("not encrypted, but on the same machine"));
     }
     let fix = format!(
@@ -99,6 +99,7 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
     let check = Check::new(ErrorCode::ServerIdentity, &object);
     Some(match session.identity()? {
         Identity::Proven => check.ok("verified by its certificate"),
+        Identity::Socket { .. } => check.ok("reached through its Unix socket"),
         Identity::Unproven { certificate, secret } => check.warn(
             "not verified: after a restart the server will ask for the actual password, which peer will not send",
             "a pinned certificate (in the secret, or in the job if the job contains the password)",
@@ -140,7 +141,7 @@ pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Find
             "an account with a password",
             format!("ALTER USER {} IDENTIFIED BY '…'", quote::text(&endpoint.user)),
         ),
-        Secret::Named(_) => check.ok("not stored in the job"),
+        Secret::Named(_) | Secret::CommandLine(_) => check.ok("not stored in the job"),
     }
 }
 

@@ -95,7 +95,8 @@ impl DumpConnection {
             packet_bytes_max: PACKET_BYTES_MAX,
         };
         let credentials = credentials_of(spec)?;
-        let entered = PendingLogin::connect(spec).await?.log_in(&credentials, terms).await?;
+        let server = PendingLogin::connect(spec, credentials.socket()).await?;
+        let entered = server.log_in(&credentials, terms).await?;
         Ok(Self {
             packets: entered.packets,
             feed: DumpFeed::new(),

@@ -1,0 +1,166 @@
+//! The options of `peer secret` that say how a secret's server is reached and recognized.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::cli::runtime::command_runtime;
+use crate::commands::error::CommandError;
+use crate::config::job_endpoint::host_and_port;
+use crate::config::secrets::{ListedSecret, fingerprint, read_ca};
+use crate::config::server_trust::{ServerTrust, SocketLogin, TrustedCa};
+use crate::mysql::login::{issued_certificate, server_certificate};
+use crate::telemetry::terminal;
+
+#[derive(Clone, Debug, Args)]
+pub struct TrustFlags {
+    /// The server's certificate fingerprint, sha256:… [default: the certificate that the server presents now]
+    #[arg(long = "certificate", value_name = "SHA256", conflicts_with = "server_ca")]
+    certificates: Vec<String>,
+    #[command(flatten)]
+    ca: CaFlags,
+    /// Connect through this Unix socket, as the operating system user who runs the peer
+    #[arg(long, value_name = "PATH", requires = "socket_user", conflicts_with_all = ["server_ca", "certificates", "cleartext"])]
+    socket: Option<PathBuf>,
+    /// The only database account that may be used through the socket
+    #[arg(long, value_name = "USER", requires = "socket")]
+    socket_user: Option<String>,
+    /// Allow mysql_clear_password over verified TLS, for PAM, LDAP and cloud tokens [default: false, or the current setting]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    cleartext: Option<bool>,
+}
+
+impl TrustFlags {
+    /// `before` is the secret that is being replaced, or the default. Its settings are kept unless a flag replaces them, so that
+    /// changing a password does not change who may receive it.
+    pub(super) fn resolve(&self, name: &str, endpoints: &[String], before: &ListedSecret) -> Result<ServerTrust, CommandError> {
+        let has_same_endpoints = before.endpoints == endpoints;
+        let mut trust = ServerTrust::default();
+        if let (Some(path), Some(user)) = (&self.socket, &self.socket_user) {
+            if endpoints.len() > 1 {
+                return Err(CommandError::usage(
+                    "--socket",
+                    "several endpoints",
+                    "",
+                    "store one secret for each server",
+                ));
+            }
+            trust.socket = Some(SocketLogin {
+                path: absolute(path)?,
+                user: user.clone(),
+            });
+        } else if let Some(ca) = self.ca.resolve(endpoints)? {
+            trust.ca = Some(ca);
+        } else if !self.certificates.is_empty() {
+            trust.certificates = self
+                .certificates
+                .iter()
+                .map(|text| certificate(text))
+                .collect::<Result<_, _>>()?;
+        } else if before.trust.socket.is_some() && has_same_endpoints {
+            trust = before.trust.clone();
+        } else if before.trust.ca.is_some() {
+            trust.ca.clone_from(&before.trust.ca);
+        } else {
+            trust.certificates = fetch_certificates(endpoints, name)?;
+            // No certificate can be fetched from a server that is down, or from a Kafka broker.
+            if trust.certificates.is_empty() && has_same_endpoints {
+                trust = before.trust.clone();
+            }
+        }
+        trust.cleartext = self.cleartext.unwrap_or(before.trust.cleartext && has_same_endpoints);
+        Ok(trust)
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct CaFlags {
+    /// Accept every certificate that a CA in this PEM file issues for the MySQL server's host name
+    #[arg(long, value_name = "FILE")]
+    server_ca: Option<PathBuf>,
+    /// The host name in those certificates [default: the host of each endpoint]
+    #[arg(long, value_name = "HOST", requires = "server_ca")]
+    server_name: Option<String>,
+}
+
+impl CaFlags {
+    /// Returns `None` without `--server-ca`. Fails if the file is unusable, or if the CA does not verify a server that is reachable.
+    pub(super) fn resolve(&self, endpoints: &[String]) -> Result<Option<TrustedCa>, CommandError> {
+        let Some(file) = &self.server_ca else { return Ok(None) };
+        read_ca(file).map_err(|error| CommandError::failed(error.fault("--server-ca")))?;
+        let ca = TrustedCa {
+            file: absolute(file)?,
+            server_name: self.server_name.clone(),
+        };
+        let runtime = command_runtime()?;
+        for (host, port) in endpoints.iter().filter_map(|endpoint| host_and_port(endpoint)) {
+            match runtime.block_on(issued_certificate(&host, port, Some(&ca))) {
+                Ok(_) => terminal::eprint_line(&format!("{host}:{port} presents a valid certificate from this CA.")),
+                Err(error) if error.is_connection_gone() => terminal::eprint_line(&format!("The CA was not tested: {error}")),
+                Err(error) => {
+                    let mut fault = error.fault();
+                    fault.fix =
+                        "check --server-ca, and pass one of the certificate's subject alternative names as --server-name".into();
+                    return Err(CommandError::failed(fault));
+                }
+            }
+        }
+        Ok(Some(ca))
+    }
+}
+
+/// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.
+pub(super) fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
+    let runtime = command_runtime()?;
+    let mut certificates = Vec::new();
+    for endpoint in endpoints {
+        let (host, port) = endpoint.rsplit_once(':').unwrap_or((endpoint, ""));
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let shown = runtime.block_on(server_certificate(host, port.parse().unwrap_or_default()));
+        terminal::eprint_line(&match &shown {
+            Ok(Some(digits)) => format!(
+                "{endpoint} presents the certificate sha256:{digits}; the secret is used with no other server\n  to verify \
+                 it, run `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` on the database's machine"
+            ),
+            Ok(None) => {
+                format!(
+                    "{endpoint} has no TLS: an account can log in only while the server has its password cached \
+                    (docs/operations/secrets.md)"
+                )
+            }
+            Err(error) => {
+                let error = error.message().reveal().to_owned();
+                format!(
+                    "{error}\n  the server's certificate is not known yet: run `peer secret trust {name}` when the server is \
+                     reachable\n  for a Kafka broker, this failure is expected and harmless (docs/guides/kafka.md)"
+                )
+            }
+        });
+        certificates.extend(shown.ok().flatten());
+    }
+    certificates.sort();
+    certificates.dedup();
+    Ok(certificates)
+}
+
+fn certificate(text: &str) -> Result<String, CommandError> {
+    fingerprint(text).ok_or_else(|| {
+        CommandError::usage(
+            "--certificate",
+            &format!("`{text}`"),
+            "`sha256:` and 64 hexadecimal digits",
+            "--certificate sha256:$(openssl x509 -noout -fingerprint -sha256 -in server-cert.pem | cut -d= -f2)",
+        )
+    })
+}
+
+pub(super) fn absolute(path: &Path) -> Result<PathBuf, CommandError> {
+    std::path::absolute(path).map_err(|error| {
+        CommandError::local(
+            &path.display().to_string(),
+            &error.to_string(),
+            "a path",
+            "use an absolute path",
+        )
+    })
+}
