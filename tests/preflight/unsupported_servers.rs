@@ -130,7 +130,7 @@ async fn unsupported_server_reports_only_its_version() {
                     bad[0].found.reveal(),
                     bad[0].expected.as_str()
                 ),
-                ("PEER1352", version, "MySQL 5.7 or later, or MariaDB 10.6 to 11.x")
+                ("PEER1352", version, "MySQL 5.7 or later, or MariaDB 10.6 or later")
             );
         }
     }

@@ -21,7 +21,8 @@ use crate::mysql::quote;
 
 pub mod hosting;
 
-pub(crate) const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 to 11.x";
+pub(crate) const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 or later";
+pub(crate) const NEWEST_TESTED: &str = "MySQL 9.7 or MariaDB 11.8";
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 pub(crate) const UTF8MB4_GENERAL_CI: u16 = 45;
 const UTF8MB4_0900_AI_CI: u16 = 255;
@@ -58,7 +59,7 @@ impl Flavor {
         let version = versioned_comment::number(&text)?;
         let is_supported = match family {
             Family::MySql => version >= 50_709 && !MYSQL_EMULATORS.iter().any(|name| text.contains(name)),
-            Family::MariaDb => (100_600..120_000).contains(&version),
+            Family::MariaDb => version >= 100_600,
         };
         is_supported.then_some(Self {
             server: ServerVersion { family, number: version },
@@ -77,6 +78,11 @@ impl Flavor {
 
     pub fn server(self) -> ServerVersion {
         self.server
+    }
+
+    /// Whether the server's release series is later than `NEWEST_TESTED`.
+    pub(crate) fn is_newer_than_tested(self) -> bool {
+        self.server.is_mysql_at_least(90_800) || self.server.is_mariadb_at_least(110_900)
     }
 
     fn is_mysql_5_7(self) -> bool {
@@ -440,8 +446,20 @@ mod tests {
         ] {
             assert_eq!(name(version).as_deref(), Some(expected));
         }
-        for version in ["5.6.51", "10.5.9-MariaDB", "12.0.2-MariaDB", "8.0.11-TiDB-v7.5.0", ""] {
+        for version in ["5.6.51", "10.5.9-MariaDB", "8.0.11-TiDB-v7.5.0", ""] {
             assert_eq!(name(version), None, "{version}");
+        }
+    }
+
+    #[test]
+    fn later_series_is_accepted_as_untested() {
+        for (version, expected) in [
+            ("9.7.9", false),
+            ("26.7.0", true),
+            ("11.8.9-MariaDB", false),
+            ("12.0.2-MariaDB", true),
+        ] {
+            assert_eq!(Flavor::new(version).unwrap().is_newer_than_tested(), expected, "{version}");
         }
     }
 

@@ -15,7 +15,7 @@ use crate::mysql::authentication::Identity;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::pin_fix;
 use crate::mysql::flavor::hosting::Hosting;
-use crate::mysql::flavor::SUPPORTED;
+use crate::mysql::flavor::{NEWEST_TESTED, SUPPORTED};
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -152,7 +152,16 @@ pub(in crate::mysql) async fn check_version(side: &str, session: &mut Session) -
         Hosting::SelfManaged => session.version().to_owned(),
         hosting => format!("{} on {hosting}", session.version()),
     };
-    Ok(Check::new(ErrorCode::ServerVersion, &format!("version of {side}")).ok(found))
+    let object = format!("version of {side}");
+    let check = Check::new(ErrorCode::ServerVersion, &object);
+    if !session.flavor().is_newer_than_tested() {
+        return Ok(check.ok(found));
+    }
+    Ok(check.warn(
+        format!("{found}, which is newer than the servers that peer was tested with"),
+        format!("at most {NEWEST_TESTED}"),
+        "upgrade peer if there is a newer release; compare the tables with `peer verify JOB`",
+    ))
 }
 
 fn unsupported(side: &str, version: &str) -> Finding {

@@ -65,7 +65,18 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<F
     for setting in SOURCE_SETTINGS.iter().filter(|setting| !is_replaced(setting)).chain(of_sink) {
         findings.push(check_setting(session, setting).await?);
     }
+    findings.extend(check_storage(global(session, "binlog_storage_engine").await?));
     Ok(findings)
+}
+
+/// MariaDB 12.3 can store its binary log in a storage engine, where events have no file offsets. `engine` is `None` if the server
+/// lacks the variable, and empty for ordinary files.
+fn check_storage(engine: Option<String>) -> Option<Finding> {
+    Some(Check::new(ErrorCode::BinlogFormat, "binlog_storage_engine").fail(
+        engine.filter(|engine| !engine.is_empty())?,
+        "none, because peer reads only the traditional binary log format",
+        "restart the server without binlog_storage_engine, or point the job at a replica that does not set it",
+    ))
 }
 
 /// Checks that binlog checksums are enabled.
@@ -170,4 +181,15 @@ pub(in crate::mysql) async fn global(session: &mut Session, name: &str) -> Resul
 /// Returns a numeric global variable.
 pub(in crate::mysql) async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
     Ok(global(session, name).await?.and_then(|value| value.parse().ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_log_in_a_storage_engine_is_refused() {
+        assert!(check_storage(None).is_none() && check_storage(Some(String::new())).is_none());
+        assert_eq!(check_storage(Some("innodb".into())).unwrap().severity, Severity::Fail);
+    }
 }
