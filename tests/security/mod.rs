@@ -2,6 +2,7 @@
 
 mod access;
 mod grants;
+mod logins;
 mod revocation;
 mod secrets;
 mod site_isolation;
