@@ -1,7 +1,6 @@
 //! `peer` as a contestant: one peer next to each server, a job per schema.
 
 use std::collections::BTreeMap;
-use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::harness::run;
 use crate::report::{BASELINE, UNDER_TEST};
 use crate::support::emulated_link::{Bottleneck, EmulatedLink, Line};
 use crate::support::guard;
-use crate::support::peers::{PeerGroup, TestPeer, binary_under_test};
+use crate::support::peers::{PeerGroup, TestPeer, binary_under_test, unused_address};
 use crate::support::servers::servers;
 use crate::support::wait::until;
 
@@ -45,8 +44,7 @@ pub fn rotated<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
 impl Build {
     pub fn start(name: &'static str, binary: PathBuf, options: &Options, line: Option<Line>) -> Self {
         let mut cluster = PeerGroup::from_binary(name, binary);
-        let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a free port"));
-        let [source, sink] = sockets.map(|socket| socket.local_addr().expect("an address"));
+        let [source, sink] = [unused_address(), unused_address()];
         let line = line.map(|line| EmulatedLink::between(sink, source, line));
         let advertised = line.as_ref().map_or([source, sink], |line| [line.front, line.back]);
         let ([source, sink], [front, back]) = ([source, sink].map(|at| at.to_string()), advertised.map(|at| at.to_string()));

@@ -17,6 +17,7 @@ use crate::config::cluster::Config;
 use crate::core::health::observed_lags::ObservedLags;
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId};
 use crate::core::job::spec::Task;
+use crate::core::link::seed_contacts::{SeedContacts, UnreachedSeed};
 use crate::core::member::{MemberState, Roster};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::ownership::first_sync::FirstSync;
@@ -74,6 +75,7 @@ pub struct PeerContext {
     sources: SharedSources,
     targets: TargetServers,
     observed_lags: watch::Sender<Arc<ObservedLags>>,
+    seed_contacts: watch::Sender<SeedContacts>,
 }
 
 impl PeerContext {
@@ -92,6 +94,7 @@ impl PeerContext {
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
             verify_feeds: VerifyFeeds::default(),
             observed_lags: watch::Sender::default(),
+            seed_contacts: watch::Sender::default(),
         }
     }
 
@@ -259,6 +262,15 @@ impl PeerContext {
     /// Returns `advertise.peer`, if the operator has set it.
     pub fn configured_address(&self) -> Option<SocketAddr> {
         self.configured_address
+    }
+
+    /// Records an attempt to reach a configured seed. The error is the reason that `status` shows.
+    pub(crate) fn record_seed_contact(&self, seed: &str, outcome: Result<(), String>) {
+        self.seed_contacts.send_modify(|contacts| contacts.record(seed, outcome));
+    }
+
+    pub(crate) fn unreached_seeds(&self) -> Vec<UnreachedSeed> {
+        self.seed_contacts.borrow().unreached()
     }
 
     /// Sends a request to another peer. Returns `None` if it does not respond within `limit`.

@@ -250,7 +250,7 @@ impl Client {
 
     /// Returns the error for a response that does not come from a compatible peer.
     pub fn not_a_peer(&self, found: &str) -> CommandError {
-        let fix = "check the port: 7422 is HTTP, 7421 the shell, and 7420 (UDP) is for peers; `peer version` shows the version";
+        let fix = "check the port: 7422 is HTTP, 7421 the shell, and 7420 is for peers; `peer version` shows the version";
         let what = format!("answer of {}", self.addresses[0]);
         CommandError::new(
             CommandErrorKind::NoPeer,

@@ -50,7 +50,7 @@ pub struct Config {
     /// The folder for the peer's identity, job table and spill files.
     pub data_dir: PathBuf,
     pub capacity: u32,
-    /// UDP address of the QUIC endpoint.
+    /// UDP and TCP address of the QUIC endpoint.
     pub listen_peer: SocketAddr,
     /// TCP address of the admin shell; it speaks TLS unless it is a loopback address.
     pub listen_admin: SocketAddr,

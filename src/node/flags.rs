@@ -27,7 +27,7 @@ pub struct NodeFlags {
     /// Directory for this peer's identity and the job table
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: Option<PathBuf>,
-    /// UDP address for other peers
+    /// UDP and TCP address for other peers
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<String>,
     /// Address to advertise to other peers, if it differs from the listen address

@@ -7,6 +7,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{error, info, warn};
@@ -14,7 +16,7 @@ use tracing::{error, info, warn};
 use crate::actors::peer_context::PeerContext;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::transport::endpoint::Endpoint;
+use crate::core::link::path::LinkPath;
 use crate::transport::error::TransportError;
 use crate::transport::stream::Stream;
 use crate::wire::message::{Request, Response, StreamKind};
@@ -27,6 +29,8 @@ const ROUND_DELAY: Duration = Duration::from_millis(300);
 const CALL_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// Pause between two attempts to contact a seed that was never reached.
+const UNREACHED_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Returns once one seed has answered or the time is up.
 ///
@@ -37,7 +41,7 @@ pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(
     let mut is_silent = false;
     while Instant::now() < deadline {
         for seed in seeds {
-            match timeout_at(deadline, connect(me.endpoint(), seed)).await {
+            match timeout_at(deadline, connect(me, seed)).await {
                 Ok(Ok(Some(stream))) => return check_addresses(me, seed, stream).await,
                 Ok(Err(error @ (TransportError::KeyMismatch { .. } | TransportError::Refused { .. }))) => {
                     return Err(error.fault());
@@ -56,7 +60,7 @@ pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(
         warn!(
             seeds,
             "no member answered within 10 s, so this peer is running alone and will keep trying its seeds. If the seed is running, a \
-             firewall is probably blocking UDP: allow outgoing UDP to the seed's port here, and incoming UDP at the seed's site"
+             firewall is probably blocking both UDP and TCP: open the seed's port for one of them, or set HTTPS_PROXY"
         );
     } else {
         warn!(
@@ -67,33 +71,67 @@ pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(
     Ok(())
 }
 
-/// Periodically rechecks the advertised addresses while the peer runs, and logs any problems.
+/// Tries each seed until it is reached, then periodically rechecks the advertised addresses and logs any problems.
 pub(crate) async fn watch_addresses(me: PeerContext, seeds: Vec<String>) {
-    sleep(FIRST_CHECK_AFTER).await;
+    join_all(seeds.iter().map(|seed| watch_seed(&me, seed))).await;
+    // Reached only without seeds. The supervisor would restart a loop that returns.
+    std::future::pending().await
+}
+
+async fn watch_seed(me: &PeerContext, seed: &str) {
+    // Only records the contact, in case the seed stops before the first check.
+    tokio::join!(connect(me, seed).map(drop), sleep(FIRST_CHECK_AFTER));
     loop {
-        for seed in &seeds {
-            if let Ok(Some(stream)) = connect(me.endpoint(), seed).await
-                && let Err(fault) = check_addresses(&me, seed, stream).await
-            {
-                error!(error = %fault, "this peer and its seed cannot form a cluster");
-            }
+        if let Ok(Some(stream)) = connect(me, seed).await
+            && let Err(fault) = check_addresses(me, seed, stream).await
+        {
+            error!(error = %fault, "this peer and its seed cannot form a cluster");
         }
-        sleep(CHECK_INTERVAL).await;
+        let is_unreached = me.unreached_seeds().iter().any(|unreached| unreached.seed == seed);
+        sleep(if is_unreached { UNREACHED_INTERVAL } else { CHECK_INTERVAL }).await;
     }
 }
 
-/// Connects to a seed. Returns `None` if the seed does not resolve, or is this peer itself.
-async fn connect(endpoint: &Endpoint, seed: &str) -> Result<Option<Stream>, TransportError> {
-    let addresses: Vec<SocketAddr> = lookup_host(seed).await.map_or_else(|_| Vec::new(), Iterator::collect);
+/// Connects to a seed, and records the outcome for `status`. Returns `None` if the seed does not resolve, or is this peer itself.
+async fn connect(me: &PeerContext, seed: &str) -> Result<Option<Stream>, TransportError> {
+    let endpoint = me.endpoint();
+    let mut addresses: Vec<SocketAddr> = lookup_host(seed).await.map_or_else(|_| Vec::new(), Iterator::collect);
+    // A peer that listens on IPv4 cannot dial IPv6. That error is worth reporting only if there is no other address.
+    if endpoint.local_addr().is_ipv4() && addresses.iter().any(SocketAddr::is_ipv4) {
+        addresses.retain(SocketAddr::is_ipv4);
+    }
+    if addresses.is_empty() {
+        me.record_seed_contact(seed, Err("the host name does not resolve".to_owned()));
+        return Ok(None);
+    }
     let mut outcome = Ok(None);
     for address in addresses.into_iter().filter(|address| *address != endpoint.advertise_addr()) {
         match endpoint.open(address, StreamKind::Control).await {
             Ok(stream) if stream.peer() == endpoint.node_id() => {}
-            Ok(stream) => return Ok(Some(stream)),
-            Err(error) => outcome = Err(error),
+            Ok(stream) => {
+                me.record_seed_contact(seed, Ok(()));
+                return Ok(Some(stream));
+            }
+            Err(error) => {
+                let reason = endpoint
+                    .tcp_failure(address)
+                    .map(|failure| format!("UDP: no answer; {failure}"));
+                me.record_seed_contact(seed, Err(reason.unwrap_or_else(|| error.to_string())));
+                outcome = Err(error);
+            }
         }
     }
+    if outcome.is_ok() {
+        me.record_seed_contact(seed, Ok(()));
+    }
     outcome
+}
+
+/// Returns whether a seed was reached through a local TCP forwarder, such as `ssh -L`. Its own address is then not expected to
+/// be reachable from here.
+fn is_forwarded(me: &PeerContext, stream: &Stream) -> bool {
+    let address = SocketAddr::new(stream.addr().ip().to_canonical(), stream.addr().port());
+    address.ip().is_loopback() && me.endpoint().path(address) == Some(LinkPath::Tcp)
 }
 
 /// Checks that this peer and the seed can dial each other's `advertise.peer`, where it is set. A seed that does not respond is
@@ -109,7 +147,7 @@ async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Re
     };
     let (found, peer) = if !own.is_empty() && !is_reached {
         (format!("the member at {seed} cannot reach this peer at {own}"), "this peer")
-    } else if !address.is_empty() && !me.endpoint().reaches(stream.peer(), &address).await {
+    } else if !address.is_empty() && !is_forwarded(me, &stream) && !me.endpoint().reaches(stream.peer(), &address).await {
         (
             format!("the member at {seed} advertises {address}, but cannot be reached at that address from this peer"),
             "that member",
@@ -118,7 +156,7 @@ async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Re
         return Ok(());
     };
     let fix = format!(
-        "start {peer} with an --advertise address that the other peers can reach, and open that UDP port. If {peer} is behind NAT \
+        "start {peer} with an --advertise address that the other peers can reach, and open that port. If {peer} is behind NAT \
          and only dials out, omit --advertise"
     );
     Err(Fault::new(

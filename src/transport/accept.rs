@@ -25,6 +25,7 @@ use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
 use crate::transport::links::{LinkOrigin, Links};
 use crate::transport::stream::Stream;
+use crate::transport::tcp::is_accepted_tunnel;
 use crate::transport::tls::peer_of;
 use crate::wire::message::{Hello, HelloResponse};
 
@@ -122,11 +123,9 @@ impl Acceptor {
                 incoming.refuse();
                 continue;
             }
-            let handshake = match self
-                .context
-                .handshakes
-                .admit(incoming.remote_address(), incoming.remote_address_validated())
-            {
+            // TCP has already proved the address of a tunnel.
+            let is_proven = incoming.remote_address_validated() || is_accepted_tunnel(incoming.remote_address());
+            let handshake = match self.context.handshakes.admit(incoming.remote_address(), is_proven) {
                 Admission::Begin(handshake) => handshake,
                 Admission::Prove => {
                     // This cannot fail, because a Retry is never requested for an address that is already validated.

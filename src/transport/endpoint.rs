@@ -1,7 +1,7 @@
 //! The QUIC endpoint, which handles incoming and outgoing connections on one port.
 //!
 //! `node` creates one per peer. Gossip and flow use it to open and accept streams. Every wait has a timeout. QUIC configuration
-//! is in `quic`, and admission is in `accept` and `hello`.
+//! is in `quic`, admission is in `accept` and `hello`, and the fallback to TCP is in `tcp`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
 use crate::core::link::congestion::Congestion;
+use crate::core::link::path::LinkPath;
 use crate::transport::accept::{Acceptor, AcceptorHandle, WAITING_MAX};
 use crate::transport::error::TransportError;
 use crate::transport::hello::{LocalIdentity, greet};
@@ -28,6 +29,7 @@ use crate::transport::links::{Destination, Links};
 use crate::transport::quic;
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
+use crate::transport::tcp::{RoutingSocket, TunnelDialer, TunnelListener};
 use crate::transport::verifier::SERVER_NAME;
 use crate::wire::message::{self, Request, Response, StreamKind};
 
@@ -52,7 +54,7 @@ const _: () = assert!(REUSED_TIMEOUT.as_millis() * 2 < OPEN_TIMEOUT.as_millis())
 
 #[derive(Clone, Debug)]
 pub struct EndpointConfig {
-    /// UDP address to bind. Port 0 selects a free port.
+    /// Address to bind, for both UDP and TCP. Port 0 selects a free port.
     pub listen: SocketAddr,
     /// The address at which other peers reach this one, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
@@ -110,7 +112,11 @@ struct Shared {
     advertise: Option<SocketAddr>,
     links: Links,
     acceptor: AcceptorHandle,
+    socket: Arc<RoutingSocket>,
+    dialer: Arc<TunnelDialer>,
     stop: CancellationToken,
+    /// Cancelled after `stop`, because the tunnels must still carry the packets that close the connections.
+    stop_tunnels: CancellationToken,
     tasks: TaskTracker,
 }
 
@@ -145,7 +151,12 @@ impl Endpoint {
     /// The port, the key or the node id cannot be used.
     pub fn bind(config: EndpointConfig) -> Result<(Self, IncomingStreams), TransportError> {
         let windows = quic::Windows::new(config.memory_bytes);
-        let quic::Bound { endpoint, client } = quic::bind(&config, windows)?;
+        let quic::Bound {
+            endpoint,
+            client,
+            socket,
+            listener,
+        } = quic::bind(&config, windows)?;
         let bind_error = |error: std::io::Error| TransportError::Bind {
             addr: config.listen,
             reason: error.to_string(),
@@ -174,6 +185,14 @@ impl Endpoint {
         );
         let acceptor = accepting.handle();
         tasks.spawn(accepting.run());
+        let stop_tunnels = CancellationToken::new();
+        let listener = TunnelListener::new(listener, Arc::clone(&socket), links.clone());
+        let ended = stop.clone().drop_guard();
+        tokio::spawn(stop_tunnels.clone().run_until_cancelled_owned(async move {
+            // If the listener panics, the guard completes `Endpoint::ended`.
+            let _ended = ended;
+            listener.run().await;
+        }));
         let shared = Shared {
             endpoint,
             client: Mutex::new(client),
@@ -184,7 +203,10 @@ impl Endpoint {
             advertise: config.advertise,
             links,
             acceptor,
+            dialer: TunnelDialer::new(Arc::clone(&socket), stop_tunnels.clone()),
+            socket,
             stop,
+            stop_tunnels,
             tasks,
         };
         Ok((
@@ -258,6 +280,17 @@ impl Endpoint {
         self.shared.links.is_inbound_only(peer)
     }
 
+    /// Returns the path that a new stream would take; `None` if there is no connection.
+    pub fn path(&self, to: impl Into<Destination>) -> Option<LinkPath> {
+        let connection = self.shared.links.find(&to.into())?;
+        Some(self.shared.socket.path(&connection))
+    }
+
+    /// Returns why the fallback to TCP failed for an address that does not answer, such as `TCP: timed out`.
+    pub(crate) fn tcp_failure(&self, addr: SocketAddr) -> Option<String> {
+        self.shared.dialer.failure(addr)
+    }
+
     async fn open_unbounded(&self, to: &Destination, kind: StreamKind) -> Result<Stream, TransportError> {
         let Shared { links, local, stop, .. } = &*self.shared;
         if stop.is_cancelled() {
@@ -284,15 +317,7 @@ impl Endpoint {
         let (peer, connection) = match self.shared.links.dialed_at(addr) {
             Some(found) => found,
             None => {
-                let client = self.shared.client.lock().clone();
-                let connecting = self.shared.endpoint.connect_with(client, addr, SERVER_NAME);
-                let connecting = connecting.map_err(|error| match error {
-                    quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
-                    other => TransportError::lost(addr, other),
-                })?;
-                let connection = connecting
-                    .await
-                    .map_err(|error| TransportError::from_connection(addr, &error))?;
+                let connection = self.handshake(addr).await?;
                 (self.shared.acceptor.adopt(&connection, addr)?, connection)
             }
         };
@@ -300,6 +325,21 @@ impl Endpoint {
             return Err(TransportError::lost(addr, "a different peer answers at this address"));
         }
         Ok(connection)
+    }
+
+    async fn handshake(&self, addr: SocketAddr) -> Result<Connection, TransportError> {
+        loop {
+            let client = self.shared.client.lock().clone();
+            let connecting = self.shared.endpoint.connect_with(client, addr, SERVER_NAME);
+            let connecting = connecting.map_err(|error| match error {
+                quinn::ConnectError::EndpointStopping => TransportError::ShutDown,
+                other => TransportError::lost(addr, other),
+            })?;
+            let remote = connecting.remote_address();
+            if let Some(outcome) = self.shared.dialer.await_handshake(remote, connecting).await {
+                return outcome.map_err(|error| TransportError::from_connection(addr, &error));
+            }
+        }
     }
 
     /// Switches to another key of the same cluster. New connections present and require its certificates; existing connections
@@ -334,6 +374,7 @@ impl Endpoint {
         };
         // A peer that cannot be notified detects the loss by itself.
         let _ = timeout(SHUT_DOWN_TIMEOUT, peers_notified).await;
+        self.shared.stop_tunnels.cancel();
     }
 }
 
@@ -348,5 +389,6 @@ impl Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.close();
+        self.stop_tunnels.cancel();
     }
 }

@@ -33,7 +33,7 @@ pub enum TransportError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The endpoint could not be created. Nothing was started.
-    #[error("cannot listen on udp {addr}: {reason}")]
+    #[error("cannot listen on {addr}: {reason}")]
     Bind { addr: SocketAddr, reason: String },
     /// One side does not trust the other's certificate.
     #[error("the cluster key of {addr} does not match this peer's key")]
@@ -132,7 +132,7 @@ impl TransportError {
                 ErrorCode::PeerPortUnavailable,
                 format!("listen.peer {addr}"),
                 reason,
-                "a free UDP port of this host",
+                "a port of this host that is free for both UDP and TCP",
                 BIND_FIX,
             ),
             Self::KeyMismatch { addr } => Fault::new(
@@ -156,7 +156,7 @@ impl TransportError {
                 peer(addr),
                 format!("no answer within {} ms", after.as_millis()),
                 "an answer",
-                "check that the peer is running and that UDP traffic is allowed between the two hosts",
+                "check that the peer is running and that its port is open for UDP or TCP",
             ),
             Self::Lost { addr, reason } => Fault::new(
                 ErrorCode::PeerConnectionLost,

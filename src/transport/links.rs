@@ -4,7 +4,7 @@
 //! Connections are therefore found by the node ID in their certificate. An address is only where to dial: peers behind different
 //! NAT gateways may have the same address.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -153,6 +153,15 @@ impl Links {
         let state = self.state();
         let mut links = state.open.iter().filter(|link| link.peer == *peer).peekable();
         links.peek().is_some() && links.all(|link| matches!(link.origin, LinkOrigin::Accepted))
+    }
+
+    /// Returns the addresses to which the connections currently send.
+    pub(super) fn remote_addresses(&self) -> HashSet<SocketAddr> {
+        self.state()
+            .open
+            .iter()
+            .map(|link| link.connection.remote_address())
+            .collect()
     }
 
     /// Locks the state, and removes the connections that have closed.

@@ -16,5 +16,6 @@ pub mod rate_limit;
 pub(crate) mod revocation;
 mod send_window;
 pub mod stream;
+mod tcp;
 pub(crate) mod tls;
 pub(crate) mod verifier;

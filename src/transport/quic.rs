@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
-use quinn::{ConnectionId, ConnectionIdGenerator, IdleTimeout, TokioRuntime, TransportConfig, VarInt};
+use quinn::{ConnectionId, ConnectionIdGenerator, IdleTimeout, Runtime, TokioRuntime, TransportConfig, VarInt};
 use sha2::{Digest, Sha256};
 use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::TcpListener;
 use tracing::info;
 
 use crate::core::ids::NodeId;
@@ -23,6 +24,7 @@ use crate::transport::endpoint::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::key::{ClusterKey, KeyError};
 use crate::transport::link_control::LinkControls;
+use crate::transport::tcp::RoutingSocket;
 use crate::transport::tls;
 
 /// One stream's window is `limits.memory` divided by this number. A 4 MiB window carries 57 MB/s at a round trip of 60 ms. With a
@@ -54,6 +56,10 @@ const INCOMING_BYTES_MAX: u64 = 16 * 1024;
 const INCOMING_BYTES_TOTAL_MAX: u64 = 1024 * 1024;
 /// Random bytes in a connection id, enough to rule out collisions.
 const CONNECTION_ID_BYTES: usize = 8;
+/// For port 0, how often another TCP port is tried because the UDP port with its number is in use.
+const BIND_RETRIES: usize = 32;
+/// Maximum TCP connections that wait in the kernel to be accepted.
+const BACKLOG: i32 = 256;
 
 const _: () = assert!(STREAM_WINDOW_BYTES.1 * STREAMS_STALLED <= u32::MAX as u64 + 1);
 const _: () = assert!(KEEP_ALIVE.as_secs() * 3 < IDLE.as_secs());
@@ -86,9 +92,11 @@ impl Windows {
 pub struct Bound {
     pub endpoint: quinn::Endpoint,
     pub client: quinn::ClientConfig,
+    pub(super) socket: Arc<RoutingSocket>,
+    pub(super) listener: TcpListener,
 }
 
-/// Binds one UDP port for both directions.
+/// Binds one UDP port for both directions, and the TCP port with the same number.
 ///
 /// # Errors
 /// [`TransportError::Bind`] for the port, [`TransportError::Key`] for the key or node id.
@@ -101,10 +109,29 @@ pub fn bind(config: &EndpointConfig, windows: Windows) -> Result<Bound, Transpor
         addr: *listen,
         reason: error.to_string(),
     };
-    let socket = socket(*listen, config.link_rate).map_err(bound)?;
-    let endpoint =
-        quinn::Endpoint::new(endpoint_config(key, node_id), Some(server), socket, Arc::new(TokioRuntime)).map_err(bound)?;
-    Ok(Bound { endpoint, client })
+    let (udp, listener) = bind_ports(*listen, config.link_rate).map_err(bound)?;
+    let socket = Arc::new(RoutingSocket::new(TokioRuntime.wrap_udp_socket(udp).map_err(bound)?));
+    let settings = endpoint_config(key, node_id);
+    let endpoint = quinn::Endpoint::new_with_abstract_socket(settings, Some(server), socket.clone(), Arc::new(TokioRuntime))
+        .map_err(bound)?;
+    Ok(Bound {
+        endpoint,
+        client,
+        socket,
+        listener,
+    })
+}
+
+fn bind_ports(listen: SocketAddr, link_rate: u64) -> io::Result<(UdpSocket, TcpListener)> {
+    let mut retries = if listen.port() == 0 { BIND_RETRIES } else { 0 };
+    loop {
+        let listener = tcp_listener(listen).map_err(|error| io::Error::other(format!("TCP: {error}")))?;
+        match udp_socket(listener.local_addr()?, link_rate) {
+            Ok(udp) => return Ok((udp, listener)),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && retries > 0 => retries -= 1,
+            Err(error) => return Err(io::Error::other(format!("UDP: {error}"))),
+        }
+    }
 }
 
 /// Returns the configurations for outgoing and incoming connections with this key.
@@ -156,7 +183,19 @@ fn socket_buffer_bytes(link_rate: u64) -> u64 {
     }
 }
 
-fn socket(listen: SocketAddr, link_rate: u64) -> io::Result<UdpSocket> {
+fn tcp_listener(listen: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(listen), Type::STREAM, Some(Protocol::TCP))?;
+    if listen.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&listen.into())?;
+    socket.listen(BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
+fn udp_socket(listen: SocketAddr, link_rate: u64) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
     if listen.is_ipv6() {
         socket.set_only_v6(false)?;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use peer::core::member::{Member, MemberState};
 
 use crate::support::gossip_node::Network;
-use crate::support::peers::PeerGroup;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -41,16 +40,4 @@ async fn offices_with_the_same_private_address_join_through_one_reachable_peer()
     for node in nodes {
         node.kill().await;
     }
-}
-
-#[test]
-#[ignore = "starts real peers"]
-fn join_names_blocked_udp_when_the_seed_is_silent() {
-    let firewall = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let mut peers = PeerGroup::new("blocked");
-    peers.add("first", "dc1", &[]);
-    let log = peers
-        .add("second", "dc2", &["--seed", &firewall.local_addr().unwrap().to_string()])
-        .log();
-    assert!(log.contains("probably blocking UDP"), "{log}");
 }

@@ -2,11 +2,11 @@
 
 use crate::support;
 
-use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use support::cluster::TestCluster;
+use support::peers::unused_address;
 use support::relay::Relay;
 use support::wait::until;
 
@@ -218,7 +218,7 @@ fn p8_link_respects_its_rate_limit() {
     cluster.job.source_site = Some("shanghai");
     cluster.job.sink_site = Some("beijing");
     cluster.job.extra = "[link]\nrate = \"300 KB/s\"\n".into();
-    let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let port = unused_address().to_string();
     let relay = Relay::start(&port, false);
     cluster
         .peers

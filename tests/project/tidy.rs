@@ -82,8 +82,8 @@ const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("ractor::", &["actors", "node"]),
     ("clap::", &["api", "cli", "commands", "node"]),
     ("hyper::", &["api", "cli"]),
-    ("ureq::", &["alerting"]),
     ("nix::", &["alerting", "api", "cli", "mysql", "node"]),
+    ("ureq::", &["alerting", "transport"]),
 ];
 
 struct Source {

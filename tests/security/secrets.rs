@@ -3,8 +3,6 @@
 
 use crate::support;
 
-use std::net::UdpSocket;
-
 use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use peer::mysql::authentication::Identity;
 use peer::mysql::session::Session;
@@ -12,7 +10,7 @@ use peer::mysql::session::Session;
 use support::accounts;
 use support::cluster::TestCluster;
 use support::fake_server::{FakeServer, RewritingProxy};
-use support::peers::PeerGroup;
+use support::peers::{PeerGroup, unused_address};
 use support::relay::Relay;
 use support::servers::servers;
 
@@ -33,7 +31,7 @@ fn p8_packet_capture_contains_no_plaintext_rows() {
 
     // The source peer is only known by the address of the relay, so all row traffic passes there.
     let peers = &mut cluster.peers;
-    let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = unused_address();
     let relay = Relay::start(&port.to_string(), true);
     peers.add(
         "sh-1",

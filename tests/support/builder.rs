@@ -1,13 +1,11 @@
 //! Sets up the peers, the schema and the job of a `TestCluster`.
 
-use std::net::UdpSocket;
-
 use tokio::runtime::Runtime;
 
 use super::broker::Broker;
 use super::cluster::TestCluster;
 use super::job::JobFile;
-use super::peers::PeerGroup;
+use super::peers::{PeerGroup, unused_address};
 use super::relay::Relay;
 use super::schema::TestSchema;
 use super::servers::{self, Server, servers};
@@ -171,7 +169,7 @@ fn start_relayed_peers(group: &str) -> (PeerGroup, Vec<Relay>) {
     let mut peers = PeerGroup::new(group);
     let mut links: Vec<Relay> = Vec::new();
     for name in ["site0", "site1"] {
-        let address = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let address = unused_address().to_string();
         let link = Relay::start(&address, false);
         let mut flags = vec!["--listen", &address, "--advertise", &link.front];
         flags.extend(links.iter().flat_map(|first| ["--seed", &first.front]));

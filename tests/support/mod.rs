@@ -14,6 +14,7 @@ pub mod copy;
 pub mod emulated_link;
 pub mod endpoint;
 pub mod fake_server;
+pub mod firewall;
 pub mod gossip_node;
 pub mod guard;
 pub mod hostile_settings;

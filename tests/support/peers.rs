@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -417,6 +418,16 @@ impl TestPeer {
             .expect("a number")
             / 1024
     }
+}
+
+/// Returns an address for `--listen`. A free ephemeral UDP port will not do, because a TCP connection may have its number.
+pub fn unused_address() -> SocketAddr {
+    let output = Command::new(guard::script("parts/reserve-ports"))
+        .arg("1")
+        .output()
+        .expect("the script runs");
+    let port = String::from_utf8_lossy(&output.stdout).trim().parse().expect("a port");
+    SocketAddr::from(([127, 0, 0, 1], port))
 }
 
 fn pid_file(pid: u32) -> PathBuf {

@@ -28,7 +28,15 @@ struct Inner {
 impl Relay {
     /// Stands in front of the peer that listens at `to`.
     pub fn start(to: &str, is_captured: bool) -> Self {
-        let front = UdpSocket::bind("127.0.0.1:0").unwrap();
+        Self::on_socket(UdpSocket::bind("127.0.0.1:0").unwrap(), to, is_captured, false)
+    }
+
+    /// The same at a given address, and cut from the first datagram on.
+    pub fn start_cut(front: SocketAddr, to: SocketAddr) -> Self {
+        Self::on_socket(UdpSocket::bind(front).unwrap(), &to.to_string(), false, true)
+    }
+
+    fn on_socket(front: UdpSocket, to: &str, is_captured: bool, is_cut: bool) -> Self {
         front.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let address = front.local_addr().unwrap().to_string();
         let inner = Arc::new(Inner {
@@ -37,7 +45,7 @@ impl Relay {
             bytes_out: AtomicU64::new(0),
             capture: is_captured.then(Mutex::default),
             is_over: AtomicBool::new(false),
-            is_cut: AtomicBool::new(false),
+            is_cut: AtomicBool::new(is_cut),
         });
         let running = inner.clone();
         std::thread::spawn(move || running.run());

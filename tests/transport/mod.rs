@@ -5,3 +5,4 @@ mod connections;
 mod link;
 mod link_settings;
 mod nat;
+mod tcp;

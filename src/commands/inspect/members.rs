@@ -11,9 +11,11 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::text::{UNKNOWN, non_empty, or_unknown, table};
+use crate::commands::text::{UNKNOWN, non_empty, or_unknown, table, wrapped};
 use crate::commands::{PeerCommand, ResponseText};
 use crate::core::access::role::Role;
+use crate::core::link::path::LinkPath;
+use crate::core::link::seed_contacts::UnreachedSeed;
 use crate::core::member::{Member, MemberState, TaskCounts};
 
 /// List the peers, their sites and their tasks
@@ -35,7 +37,12 @@ impl PeerCommand for Members {
             let cut_off = roster
                 .iter()
                 .filter(|other| member.is_live() && other.is_live() && member.is_cut_off_from(other));
+            let destination = peer
+                .me()
+                .address_of(&member.id)
+                .filter(|_| member.is_live() && !member.is_self);
             MemberView {
+                path: destination.and_then(|to| peer.me().endpoint().path(to)),
                 dials_out_only: member.state == MemberState::Alive && peer.me().endpoint().is_inbound_only(&member.id),
                 unreachable: cut_off.map(|other| other.name.clone()).collect(),
                 ..MemberView::from(member)
@@ -46,6 +53,7 @@ impl PeerCommand for Members {
             as_seen_by: peer.name().to_owned(),
             members: roster.iter().map(view).collect(),
             revoked: peer.access().revocations.list().names(),
+            unreached_seeds: peer.me().unreached_seeds(),
         })
     }
 }
@@ -60,6 +68,25 @@ pub struct MembersView {
     /// Names of the revoked peers.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked: BTreeSet<String>,
+    /// The configured seeds that the answering peer has not reached since it started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached_seeds: Vec<UnreachedSeed>,
+}
+
+impl MembersView {
+    /// Returns a paragraph for each seed that was never reached.
+    pub(super) fn seed_warnings(&self, width: u16) -> String {
+        let mut text = String::new();
+        for UnreachedSeed { seed, reason } in &self.unreached_seeds {
+            let warning = format!(
+                "Seed {seed} has not been reached since {} started ({reason}). Check that a peer of this cluster is running \
+                 there, and that its port is open for UDP or TCP.",
+                self.as_seen_by
+            );
+            let _ = writeln!(text, "{}", wrapped(&warning, usize::from(width)).join("\n"));
+        }
+        text
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,8 +105,11 @@ pub struct MemberView {
     /// Whether the peer has its own key instead of the cluster key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub peer_key: bool,
-    /// Address for other peers (UDP).
+    /// Address for other peers.
     pub address: Option<String>,
+    /// How the answering peer reaches this peer; `None` for itself, and without a working connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<LinkPath>,
     /// Whether the answering peer cannot dial this peer, and uses a connection that this peer opened.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dials_out_only: bool,
@@ -107,6 +137,7 @@ impl From<&Member> for MemberView {
             cluster_key: member.attributes.get("cluster_key").cloned(),
             peer_key: member.has_peer_key(),
             address: non_empty(&member.peer_addr),
+            path: None,
             dials_out_only: false,
             unreachable: Vec::new(),
             admin: non_empty(&member.admin_addr),
@@ -159,7 +190,7 @@ impl ResponseText for MembersView {
     fn text(&self, width: u16) -> String {
         let rows = self.members.iter().map(row);
         let mut text = table(
-            &["NAME", "DATACENTER", "STATE", "VERSION", "SRC", "SINK", "ADDRESS"],
+            &["NAME", "DATACENTER", "STATE", "VERSION", "SRC", "SINK", "PATH", "ADDRESS"],
             rows,
             width,
         );
@@ -190,7 +221,7 @@ impl ResponseText for MembersView {
         if !self.revoked.is_empty() {
             let _ = writeln!(text, "revoked: {}", self.revoked.iter().join(", "));
         }
-        text
+        text + &self.seed_warnings(width)
     }
 }
 
@@ -211,6 +242,7 @@ fn row(member: &MemberView) -> Vec<String> {
         or_unknown(member.version.as_deref()),
         tasks(member.tasks.source),
         tasks(member.tasks.sink),
+        or_unknown(member.path.map(LinkPath::as_str)),
         or_unknown(member.address.as_deref()),
     ]
 }

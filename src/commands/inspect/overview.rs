@@ -295,6 +295,7 @@ impl ResponseText for OverviewView {
         for member in self.peers.members.iter().filter(|member| member.state == MemberStatus::Dead) {
             let _ = writeln!(text, "Peer {} does not answer.", member.name);
         }
+        text.push_str(&self.peers.seed_warnings(width));
         for detail in self.jobs.iter().filter_map(|job| job.detail.as_ref()) {
             let slowest = detail.stages.and_then(|stages| stages.slowest);
             let slowest = slowest.map(|stage| format!(" The bottleneck is {}.", stage.text()));

@@ -24,8 +24,8 @@ impl<'a> Problem<'a> {
             (JobSituation::Paused | JobSituation::Stopped | JobSituation::Done, _) => return None,
             _ if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) => Self::of_reason(
                 view,
-                "run `peer members` in both sites; start the peers that are down, or let UDP pass between the sites. The job then \
-                 continues automatically"
+                "run `peer members` in both sites; start the peers that are down, or let UDP or TCP pass between the sites. The \
+                 job then continues automatically"
                     .to_owned(),
             ),
             (JobSituation::Unplaced, _) => Self::of_reason(

@@ -93,7 +93,7 @@ pub fn check_link(sinks: &Ranking) -> Option<Finding> {
         Check::new(ErrorCode::SinkPlacement, "placement of the sink task").fail(
             sinks.unplaced_reason(Task::Sink),
             "a direct link between the peers of the two tasks",
-            "allow incoming UDP on the peers' port in one of the two sites",
+            "allow incoming UDP or TCP on the peers' port in one of the two sites",
         )
     })
 }

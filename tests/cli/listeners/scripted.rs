@@ -392,6 +392,7 @@ fn members() -> MembersView {
         cluster_key: None,
         peer_key: false,
         address: Some("203.0.113.7:7420".to_owned()),
+        path: None,
         dials_out_only: false,
         unreachable: Vec::new(),
         admin: None,
@@ -400,6 +401,7 @@ fn members() -> MembersView {
         is_self,
     };
     MembersView {
+        unreached_seeds: Vec::new(),
         revoked: Default::default(),
         cluster: "default".to_owned(),
         as_seen_by: "sh-1".to_owned(),
