@@ -3,7 +3,8 @@
 
 CASES_SHORT=(checkers kill-sink kill-source freeze-sink cut-from-target flapping restart-all target-killed two-sides seeds nat
     partition-without-source)
-CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source one-way frozen-but-one rolling thousand-jobs no-fence calm)
+CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source one-way frozen-but-one rolling thousand-jobs no-fence calm
+    tcp proxy)
 
 # begin PEER…: a cluster of these and two jobs on the same servers, of which the first streams.
 begin() {
@@ -254,6 +255,124 @@ record_views() {
     for name in sh-1 bj-1; do
         PEER_ADDRESS=127.0.0.1:7422 in_node "$name" sh -c '"$0" members; "$0" status "$1"' "$peer" "$job" >"$case_dir/$1-$name.txt" 2>&1
     done
+}
+
+case_tcp() {
+    local as_in_readme=true
+    block udp
+    replicate_without_udp tcp udp
+}
+
+# Beijing reaches Shanghai only through tinyproxy.
+case_proxy() {
+    local as_in_readme=true beijing_env
+    block "udp, tcp"
+    start_proxy
+    start_again sh-1
+    beijing_env=(HTTPS_PROXY="${PROXY_URL/secret/wrong}")
+    start_peer bj-1
+    beijing_env=(HTTPS_PROXY="$PROXY_URL" NO_PROXY="example.com,${ADDRESS[sh-1]}")
+    start_peer bj-2
+    await 40 "status names the proxy's refusal" has_seed_error bj-1 "*; HTTPS_PROXY: the proxy answered 40[17] *"
+    await 40 "NO_PROXY is obeyed" has_seed_error bj-2 "UDP: no answer; TCP: timed out"
+    PEER_ADDRESS=127.0.0.1:7422 in_node bj-1 "$peer" status >"$case_dir/refused-bj-1.txt"
+    kill_peers sh-1 bj-1 bj-2
+    beijing_env=(HTTPS_PROXY="$PROXY_URL")
+    replicate_without_udp proxy "udp, tcp"
+}
+has_seed_error() { [[ $(ask "$1" status | json 'v["unreached_seeds"][0]["reason"]') == $2 ]]; }
+
+# replicate_without_udp PATH BLOCKED_PROTOCOLS: a job in each direction, through kills, resets and changes of the firewall.
+replicate_without_udp() {
+    local name back_writer epoch
+    begin "${PEERS[@]}"
+    reversed submit_job "$case-back"
+    await_paths "$1" tcp
+    record_views streaming
+
+    for name in "$(owner_of sink)" "$(reversed owner_of sink)"; do
+        fault "kill -9 $name"
+        kill_peers "$name"
+        takeover_of_both
+        start_again "$name"
+        await 20 "every peer sees 4 members" all_see 4
+    done
+    await_paths "$1" tcp
+
+    epoch=$(epoch_now)
+    for name in "${PEERS[@]}"; do
+        fault "the TCP connections of $name are reset"
+        reset_tunnels "$name"
+        takeover_of_both
+    done
+
+    fault "the firewall is opened"
+    unblock
+    await_paths udp udp
+    fault_at=$(now_ms)
+    takeover_of_both
+    ! has_newer_epoch "$epoch" || fail "a reset or the return to UDP restarted the sink"
+
+    fault "the firewall is closed again"
+    block "$2"
+    takeover_of_both
+    await_paths "$1" tcp
+
+    stop_writer
+    reversed stop_writer
+    reversed await_row 20
+    reversed check_epochs
+    reversed check_rows
+}
+# await_paths FROM_BEIJING FROM_SHANGHAI
+await_paths() {
+    local name
+    for name in bj-1 bj-2; do await 30 "$name reaches shanghai by $1" has_path "$name" shanghai "$1"; done
+    for name in sh-1 sh-2; do await 30 "$name reaches beijing by $2" has_path "$name" beijing "$2"; done
+}
+has_path() { [[ $(ask "$1" members | json "{m.get('path') for m in v['members'] if m['datacenter'] == '$2'}") == "{'$3'}" ]]; }
+
+# A measurement, which runs only by name. Like `scripts/bench line-copy`, it counts column values, and includes the job's start.
+case_copy_speed() {
+    local loss control
+    source_sql "CREATE DATABASE $schema; CREATE TABLE $schema.t (id INT PRIMARY KEY, v VARBINARY(1000) NOT NULL);
+        SET sql_log_bin = 0, cte_max_recursion_depth = 250000;
+        INSERT INTO $schema.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $($short && echo 25000 || echo 250000))
+            SELECT i, RANDOM_BYTES(1000) FROM n"
+    for loss in 0 1; do
+        measure_copy "$loss" udp
+        block udp
+        for control in cubic bbr; do
+            in_node sh-1 ip route change $(in_node sh-1 ip route show default | cut -d' ' -f1-5) congctl "$control"
+            measure_copy "$loss" tcp "$control"
+        done
+        unblock
+    done
+    touch "$case_dir/is-judged"
+}
+# measure_copy LOSS_PERCENT PATH [CONGESTION_CONTROL]: a slow copy is measured for its first minute.
+measure_copy() {
+    local began ms copied
+    start_line "$1"
+    start_peers sh-1 bj-1
+    await 30 "the peers use $2" has_path bj-1 shanghai "$2"
+    {
+        printf 'name = "%s"\n' "$job"
+        job_end source source $'start = "snapshot"\ntls = "disabled"'
+        printf '[[tables]]\nschema = "%s"\n' "$schema"
+        job_end sink target 'tls = "disabled"'
+    } >"$case_dir/job.toml"
+    began=$(now_ms)
+    ask bj-1 submit "$case_dir/job.toml" >"$case_dir/submit.json" || fail "submit: $(<"$case_dir/submit.json")"
+    until [[ $(ask bj-1 jobs) == *'"streaming"'* ]] || (($(now_ms) > began + 60000)); do sleep 0.2; done
+    ms=$(($(now_ms) - began))
+    end_peers
+    copied=$(target_sql "SELECT COUNT(*) FROM $schema.t")
+    echo "    ${*:2}, $1 % loss: $((copied / 1000)) MB in $ms ms, $((copied * 1000 * 1000 * 100 / ms / LINE_RATE)) % of the line" |
+        tee -a "$case_dir/speed.txt" >&2
+    heal
+    target_sql "DROP DATABASE $schema; DROP DATABASE peer_meta"
+    rm -rf "$case_dir"/{sh,bj}-1
 }
 
 # What was on its way still arrives: the owner works for a while after the cut, and is believed as long as it commits.

@@ -8,6 +8,8 @@ declare -A SITE=([source]=shanghai [target]=beijing)
 source_server=source target_server=target
 # If true, peers start and jobs are written as the README describes: with `peer join`, with secrets, and without constraints.
 as_in_readme=false
+# Environment variables for the peers in Beijing.
+beijing_env=()
 
 source_sql() { scripts/mysql client "$work/$source_server" -N -B -e "$1"; }
 target_sql() { scripts/mysql client "$work/$target_server" -N -B -e "$1"; }
@@ -43,17 +45,18 @@ start_server() {
 
 # Every peer is told of all others, so that all may start at once.
 start_peer() {
-    local name=$1 server=target secrets=()
+    local name=$1 server=target variables=()
     local command=(start --config "$case_dir/cluster.toml" --listen "${ADDRESS[$name]}:7420")
     [[ $name != sh-* ]] || server=source
     if $as_in_readme; then
         command=(join --seed "${ADDRESS[sh-1]}")
         [[ $name != sh-1 ]] || command=(start)
-        secrets=(PEER_SECRET_"${server^^}"{=,_FOR="${ADDRESS[$server]}:3306",_USES=read\,write})
+        variables=(PEER_SECRET_"${server^^}"{=,_FOR="${ADDRESS[$server]}:3306",_USES=read\,write})
     fi
+    [[ $name != bj-* ]] || variables+=("${beijing_env[@]}")
     mkdir -p "$case_dir/$name"
     rm -f "$case_dir/$name/run.json"
-    env "${secrets[@]}" PEER_LOG="${PEER_LOG:-peer=debug,info}" ip netns exec "$prefix-$name" "$peer" "${command[@]}" --name "$name" \
+    env "${variables[@]}" PEER_LOG="${PEER_LOG:-peer=debug,info}" ip netns exec "$prefix-$name" "$peer" "${command[@]}" --name "$name" \
         --datacenter "${SITE[$server]}" --data-dir "$case_dir/$name" --key-file "$work/cluster.key" >/dev/null 2>>"$case_dir/$name.log" &
     echo $! >"$work/$name.pid"
     disown

@@ -65,3 +65,46 @@ RULES
 }
 drop_nat_mappings() { in_node router conntrack --flush 2>/dev/null; }
 stop_nat() { in_node router nft flush ruleset && drop_nat_mappings; }
+
+# block PROTOCOLS: drops these protocols between the sites, for example `udp` or `udp, tcp`.
+block() {
+    in_node router nft -f - <<RULES
+table ip firewall {
+    chain between_sites {
+        type filter hook forward priority filter
+        ip saddr ${ADDRESS[shanghai]} ip daddr ${ADDRESS[beijing]} meta l4proto { $1 } drop
+        ip saddr ${ADDRESS[beijing]} ip daddr ${ADDRESS[shanghai]} meta l4proto { $1 } drop
+    }
+}
+RULES
+}
+unblock() { in_node router nft delete table ip firewall; }
+
+# Runs tinyproxy on the router, which reaches both sites whatever is blocked between them.
+PROXY_URL=http://peer:secret@10.77.2.5:8888
+start_proxy() {
+    command -v tinyproxy >/dev/null || need_packages tinyproxy-bin
+    printf 'Port 8888\nTimeout 600\nConnectPort 7420\nBasicAuth peer secret\n' >"$case_dir/tinyproxy.conf"
+    in_node router tinyproxy -d -c "$case_dir/tinyproxy.conf" >"$case_dir/tinyproxy.log" 2>&1 &
+    disown
+}
+
+# reset_tunnels PEER: aborts the peer's TCP connections with other peers and with the proxy. The other ends get a reset.
+reset_tunnels() {
+    [[ -n $(in_node "$1" ss --kill --no-header --tcp state established '( sport = 7420 or dport = 7420 or dport = 8888 )') ]] ||
+        fail "no connection of $1 was reset"
+}
+
+# start_line LOSS_PERCENT: puts a line of 100 Mbit/s and a round trip of 60 ms between sh-1 and bj-1, until `heal`.
+LINE_RATE=12500000
+start_line() {
+    router link delete line 2>/dev/null || true
+    router tuntap add line mode tun
+    router link set line txqueuelen 10000 up
+    in_node router sh -c 'for filter in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >"$filter"; done'
+    router route add default dev line table 7
+    router rule add pref "$RULES_OF_CUTS" iif sh-1 to "${ADDRESS[bj-1]}" table 7
+    router rule add pref "$RULES_OF_CUTS" iif bj-1 to "${ADDRESS[sh-1]}" table 7
+    in_node router nice -n -10 python3 tests/faults/line.py line "$LINE_RATE" 30 "$1" 2>>"$case_dir/line.log" &
+    disown
+}
