@@ -11,4 +11,5 @@ spec:
     app.kubernetes.io/instance: {{ .Release.Name }}
   ports:
     - { name: peer, port: 7420, protocol: UDP }
+    - { name: peer-tcp, port: 7420, protocol: TCP }
     - { name: https, port: 7422 }

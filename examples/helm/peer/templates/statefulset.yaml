@@ -59,6 +59,7 @@ spec:
           {{- end }}
           ports:
             - { name: peer, containerPort: 7420, protocol: UDP }
+            - { name: peer-tcp, containerPort: 7420, protocol: TCP }
             - { name: https, containerPort: 7422 }
           readinessProbe:
             httpGet: { path: /v1/ready, port: https, scheme: HTTPS }
