@@ -300,7 +300,7 @@ impl FlowError {
         }
     }
 
-    fn remedy(&self) -> Option<Remedy> {
+    pub(crate) fn remedy(&self) -> Option<Remedy> {
         match self {
             Self::Reported { report, .. } => report.remedy.clone(),
             _ if matches!(self.code(), ErrorCode::HistoryChanged | ErrorCode::ProgressLost) => Some(Remedy::Resync),

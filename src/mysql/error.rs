@@ -207,6 +207,8 @@ pub enum Error {
         statement: Redactable,
         /// The target's error message.
         reason: Redactable,
+        /// The job's table that the target lacks, if that is the reason.
+        missing_table: Option<Box<TableName>>,
     },
     /// The `on_ddl` setting requires an operator to decide on this schema change. No part of the change was applied.
     #[error("{}", self.message())]
@@ -448,7 +450,9 @@ impl Error {
                 );
                 (gtid, statement, outcome)
             }
-            Self::DdlFailed { gtid, statement, reason } => (gtid, statement, redactable!(", failed on the target: {}", reason)),
+            Self::DdlFailed {
+                gtid, statement, reason, ..
+            } => (gtid, statement, redactable!(", failed on the target: {}", reason)),
             Self::DdlWaits { gtid, statement, kind } => (gtid, statement, redactable!(", waits: `on_ddl` pauses for {kind}")),
             Self::ShardsDisagree { gtid, statement, reason } => (gtid, statement, redactable!(", waits: {}", reason)),
             Self::NotSkippable { gtid, statement, reason } => (gtid, statement, redactable!(", cannot be skipped: {}", reason)),

@@ -46,6 +46,7 @@ impl Error {
             {
                 Some(resync(&row.table))
             }
+            Self::DdlFailed { missing_table, .. } => missing_table.as_deref().map(resync),
             Self::InTransaction { error, .. } => error.remedy(),
             Self::NotReplicable { fix, .. } => fix.remedy.clone(),
             Self::DdlWaits { .. } | Self::NotSkippable { .. } => Some(Remedy::Approve),
@@ -134,6 +135,7 @@ impl Error {
                 };
                 format!("keep the binary logs for longer than the job's longest pause{skip}").into()
             }
+            Self::DdlFailed { missing_table: Some(table), .. } => format!("the target has lost table {table}").into(),
             Self::DdlFailed { .. } => {
                 "remove the cause of the error, or change the tables on the target manually so that their definitions match the \
                  source; then run `peer restart`"

@@ -137,6 +137,7 @@ fn errors_with_values() -> Vec<Error> {
             fix: String::new().into(),
         },
         Error::DdlFailed {
+            missing_table: None,
             gtid: gtid(),
             statement: value(),
             reason: value(),

@@ -386,7 +386,7 @@ async fn table_created_during_discovery_is_included() {
         .await;
     let merged = servers().source.executed().await;
     let change = lookup
-        .finish(&merged.into(), &Default::default())
+        .finish(&merged.into(), &Default::default(), &Default::default())
         .await
         .expect("the source answers");
     let copied: Vec<&str> = change.copied.iter().map(|by| by.table.name.table.as_str()).collect();

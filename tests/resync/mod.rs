@@ -1,5 +1,6 @@
 //! Resynchronization in place: what it writes, what it leaves, and the stops that it ends.
 
+mod backlog;
 mod in_place;
 mod ownership;
 mod pairs;

@@ -1,5 +1,6 @@
 //! Jobs: the spec that an operator submits, the record that peers share, and the operations on that record.
 
+pub(crate) mod backlog;
 pub(crate) mod database_group;
 pub(crate) mod failure;
 pub(crate) mod job_file;

@@ -9,12 +9,12 @@ use serde_json::{Map, Value};
 
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
+use crate::core::job::backlog;
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
 use crate::core::job::merge::{
     RESYNCS, claim_order, effective_spec, merge_history, merge_past, specs_agree, with_persistent_fields, with_resyncs,
 };
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
-use crate::core::job::remedy::Remedy;
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
@@ -161,30 +161,6 @@ pub fn edit(
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
-/// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
-/// other, it keeps its position, because an archive or Kafka needs the changes in between.
-const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
-    ErrorCode::InvalidTransform,
-    ErrorCode::TargetPositionMoved,
-    ErrorCode::UnreadableRow,
-    ErrorCode::NotReplicable,
-    ErrorCode::BrokenBinlogStream,
-    ErrorCode::DdlFailed,
-    ErrorCode::DdlPaused,
-    ErrorCode::DdlNotSkippable,
-    ErrorCode::HistoryChanged,
-    ErrorCode::ProgressLost,
-    ErrorCode::StatementForbidden,
-    ErrorCode::BinlogPosition,
-    ErrorCode::SourceTable,
-    ErrorCode::RowTooLarge,
-    ErrorCode::XaTooLarge,
-    ErrorCode::KafkaRejected,
-    ErrorCode::KafkaFormat,
-    ErrorCode::KafkaTransactionTooLarge,
-    ErrorCode::KafkaDdlResultUnknown,
-];
-
 /// Requests a resync of `tables`, or of all tables if there are none, by writing a new version. Also restarts a job that has failed or
 /// completed. Fails while concurrent versions differ in what they replicate.
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<WriteResult, OperationError> {
@@ -195,7 +171,7 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
-        if errors().any(|error| NEEDS_NEW_POSITION.contains(&error.code) || error.remedy == Some(Remedy::Resync)) {
+        if errors().any(|error| backlog::needs_new_position(error.code, error.remedy.as_ref())) {
             requests.push((NEW_POSITION.into(), version));
         }
         // The permission expires with the next epoch, which a running job may never reach.

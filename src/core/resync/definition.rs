@@ -139,9 +139,13 @@ pub(crate) fn alignment(
 
     // The target needs a cascading foreign key to repeat unlogged cascades. It may have been created without the others.
     let is_present = |key: &_| current.foreign_keys.iter().any(|own| own.is_equivalent(key));
-    before
-        .foreign_keys
-        .retain(|key| is_present(key) || !wanted.cascading_keys().any(|other| other == key));
+    before.foreign_keys.retain(|key| {
+        if wanted.foreign_keys.contains(key) {
+            is_present(key) || !wanted.cascading_keys().any(|other| other == key)
+        } else {
+            is_present(key) || current.foreign_keys.iter().any(|own| own.name == key.name)
+        }
+    });
     for key in &mut after.foreign_keys {
         // An online schema change renames the foreign keys.
         if let Some(old) = before.foreign_keys.iter().find(|old| old.is_equivalent(key)) {

@@ -4,7 +4,7 @@
 //! copied. When the job requests a different scope, only the tables that the two scopes treat differently are copied or
 //! removed from the job (docs/algorithms/copy.md#scope).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 use crate::core::table::transform::Mask;
 
-/// The key in `resyncs` of the request for all tables. No table has this name, or one of the next two.
+/// The key in `resyncs` of the request for all tables. No table has this name, or one of the next three.
 pub const ALL_TABLES: &str = "*";
 
 /// The key in `resyncs` of the last request for all tables that also gave up the job's position.
@@ -23,6 +23,10 @@ pub const NEW_POSITION: &str = "*position";
 /// The key in `resyncs` of the last request that was made while the job was not running, which lets it recover from lost progress.
 /// Its value is the epoch at that time, not a version, so that the request does not also cover a later loss.
 pub const LOST_PROGRESS: &str = "*progress";
+
+/// The key in `resyncs` that shows that the request for all tables has begun, but that the stream has yet to pass its backlog. Only the
+/// scope on the target has it.
+const IN_BACKLOG: &str = "*backlog";
 
 /// Whether a job may leave its position for the source's current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,27 +131,62 @@ impl JobScope {
         })
     }
 
-    /// Returns the scope that follows this one on the way to `next`. If the masks change, the former ones still apply at first. They
-    /// end in a step of their own, which must wait until the stream has passed the update.
+    /// Returns the scope that follows this one on the way to `next`. `known` are the job's tables at its position.
+    ///
+    /// New masks and the resynchronization of known tables cannot wait for the backlog. What must wait is left to later steps: the end
+    /// of the former masks, and requests for tables that the backlog may create (docs/algorithms/resync.md#backlog).
     #[must_use]
-    pub(crate) fn step_towards(&self, next: &Self) -> Self {
+    pub(crate) fn step_towards(&self, next: &Self, known: &BTreeSet<&TableName>) -> Self {
         let mut own = self.clone();
         let mut former = std::mem::take(&mut own.selection.former);
+        let in_backlog = own.resyncs.remove_entry(IN_BACKLOG);
         if own == *next {
             return own;
         }
         let mut step = next.clone();
         if own.masks().ne(next.masks()) {
-            // New masks cannot wait, whereas a request for all tables waits for the tables that the backlog creates.
-            step.resyncs.remove(ALL_TABLES);
-            step.resyncs.extend(own.resyncs.remove_entry(ALL_TABLES));
+            // A request would let a table that keeps deleted rows skip its backlog for the sake of the new masks.
+            step.postpone_request(self, ALL_TABLES);
             former.push(FormerSelection {
                 exact: own.tables,
                 selection: own.selection,
             });
         }
         step.selection.former = former;
+        step.resyncs.extend(in_backlog);
+        if self.lacks_request(&step, ALL_TABLES) {
+            step.resyncs.insert(IN_BACKLOG.to_owned(), next.resyncs[ALL_TABLES]);
+        } else if self.begins_resync(&step, known) {
+            let known: BTreeSet<String> = known.iter().map(ToString::to_string).collect();
+            let requested_tables = next.resyncs.keys().filter(|key| key.contains('.'));
+            for table in requested_tables.filter(|table| !known.contains(*table)) {
+                step.postpone_request(self, table);
+            }
+        }
         step
+    }
+
+    fn postpone_request(&mut self, current: &Self, key: &str) {
+        match current.resyncs.get(key) {
+            Some(version) => self.resyncs.insert(key.to_owned(), *version),
+            None => self.resyncs.remove(key),
+        };
+    }
+
+    /// Whether `next` has a new request for all tables, or for one of `known`.
+    pub(crate) fn begins_resync(&self, next: &Self, known: &BTreeSet<&TableName>) -> bool {
+        self.lacks_request(next, ALL_TABLES) || known.iter().any(|table| self.is_older(next, table))
+    }
+
+    /// Whether replacing this scope with `next` is the last step of a request for all tables.
+    pub(crate) fn ends_backlog(&self, next: &Self) -> bool {
+        self.resyncs.contains_key(IN_BACKLOG) && !next.resyncs.contains_key(IN_BACKLOG)
+    }
+
+    /// Returns the version of the request for all tables in `next`, unless the target has passed that request's backlog.
+    pub(crate) fn open_request(&self, next: &Self) -> Option<u64> {
+        let is_open = self.lacks_request(next, ALL_TABLES) || self.ends_backlog(next);
+        next.resyncs.get(ALL_TABLES).copied().filter(|_| is_open)
     }
 
     /// Whether replacing this scope with `next` ends the former masks.
@@ -173,11 +212,11 @@ impl JobScope {
         next.resyncs.get(key) > self.resyncs.get(key)
     }
 
-    /// Returns what the requests in `next` that the target has not begun allow.
+    /// Returns what the open requests in `next` allow.
     pub fn restart_permission(&self, next: &Self) -> RestartPermission {
         if self.lacks_request(next, NEW_POSITION) {
             RestartPermission::Now
-        } else if self.lacks_request(next, ALL_TABLES) {
+        } else if self.open_request(next).is_some() {
             RestartPermission::IfBroken
         } else {
             RestartPermission::Never
@@ -265,6 +304,38 @@ mod tests {
         assert_eq!(effect(&after, &before, "tmp"), Some(ScopeEffect::Comes));
         after.selection.skip.push(RowKind::Delete);
         assert_eq!(effect(&before, &after, "a"), Some(ScopeEffect::CopiedAgain));
+    }
+
+    #[test]
+    fn request_for_all_tables_stays_open_until_its_second_step() {
+        let table = TableName::new("s", "a");
+        let known = BTreeSet::from([&table]);
+        let before = exact(&["a", "new"]);
+        let mut wanted = before.clone();
+        wanted.resyncs.insert(ALL_TABLES.into(), 3);
+        let first = before.step_towards(&wanted, &known);
+        assert_eq!(effect(&before, &first, "a"), Some(ScopeEffect::CopiedAgain));
+        assert_eq!(first.open_request(&wanted), Some(3));
+        assert_eq!(first.step_towards(&wanted, &known), wanted);
+        assert_eq!(effect(&first, &wanted, "a"), Some(ScopeEffect::Stays));
+        assert_eq!(wanted.restart_permission(&wanted), RestartPermission::Never);
+
+        wanted.resyncs.insert("s.a".into(), 4);
+        let second = first.step_towards(&wanted, &known);
+        assert!(first.begins_resync(&second, &known) && !first.ends_backlog(&second));
+    }
+
+    #[test]
+    fn request_for_an_unknown_table_does_not_delay_a_known_one() {
+        let table = TableName::new("s", "a");
+        let known = BTreeSet::from([&table]);
+        let before = exact(&["a", "new"]);
+        let mut wanted = before.clone();
+        wanted.resyncs.extend([("s.new".into(), 2), ("s.a".into(), 3)]);
+        let first = before.step_towards(&wanted, &known);
+        assert_eq!(effect(&before, &first, "a"), Some(ScopeEffect::CopiedAgain));
+        assert_eq!(effect(&before, &first, "new"), Some(ScopeEffect::Stays));
+        assert_eq!(first.step_towards(&wanted, &known), wanted);
     }
 
     #[test]

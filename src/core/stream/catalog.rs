@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::table::schema::{TableName, TableSchema};
 
-/// Maximum length of the list of ghost tables, and of the list of skipped tables. The oldest entry is forgotten first.
+/// Maximum length of each list of tables. The oldest entry is forgotten first.
 const ENTRIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,10 @@ pub struct Catalog {
     /// may have had no effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<TableName>,
+    /// The source and target names of tables that stayed on the target because the job skipped their `DROP` or `RENAME` together with
+    /// its backlog.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    abandoned: Vec<(TableName, TableName)>,
 }
 
 /// The table that gh-ost or pt-online-schema-change fills in order to replace a table of the job. Its rows are not replicated.
@@ -136,11 +140,27 @@ impl Catalog {
         push_bounded(&mut self.skipped, table.clone());
     }
 
+    /// Whether the target table of `table` holds the rows of an earlier source table with the same name.
+    pub(crate) fn is_abandoned(&self, table: &TableSchema) -> bool {
+        self.abandoned
+            .iter()
+            .any(|(source, target)| *source == table.name && target == table.target_name())
+    }
+
+    /// Records `tables` as abandoned, in addition to those of the catalog that this one replaces.
+    pub(crate) fn set_abandoned<'a>(&mut self, replaced: &Self, tables: impl Iterator<Item = &'a TableSchema>) {
+        self.abandoned.clone_from(&replaced.abandoned);
+        for table in tables {
+            push_bounded(&mut self.abandoned, (table.name.clone(), table.target_name().clone()));
+        }
+    }
+
     /// Removes every entry for this table, including any ghost table that is meant to replace it.
     pub(crate) fn forget(&mut self, table: &TableName) {
         self.ghosts
             .retain(|ghost| ghost.definition.name != *table && ghost.original != *table);
         self.skipped.retain(|skipped| skipped != table);
+        self.abandoned.retain(|(source, _)| source != table);
     }
 }
 

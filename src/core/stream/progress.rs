@@ -45,6 +45,10 @@ pub struct Progress {
     /// The scope that the job now requests. Set only when a sink sends progress to its source; `None` if the scope is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_scope: Option<Box<JobScope>>,
+    /// Whether the job has failed in the backlog of a resynchronization, and needs a new position. Set only when a sink sends progress
+    /// to its source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_backlog: bool,
     /// Transactions that the target has committed only in part. The source must send them again with the same changes, so the
     /// scope cannot change until they are complete.
     #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]

@@ -50,6 +50,16 @@ impl AffectedTables {
         concerned
     }
 
+    /// Also copies these tables, and their child tables among `known`.
+    pub(crate) fn add_copied<'a>(&mut self, tables: impl Iterator<Item = &'a TableName>, known: &[TableSchema]) {
+        for table in tables {
+            if !self.copied.contains(table) {
+                self.copied.push(table.clone());
+            }
+        }
+        self.add_children(known);
+    }
+
     /// Adds the tables that receive cascades from a copied table, directly or indirectly, to the tables to copy. Even a source that
     /// logs its cascades omits those of the changes that it has received by replication.
     fn add_children(&mut self, known: &[TableSchema]) {
@@ -100,9 +110,17 @@ impl ScopeChange {
         self.leaving.contains(name) || self.copied.iter().any(|by| by.table.name == *name)
     }
 
+    /// Whether a table leaves the job only because the source has dropped or renamed it in the part of the log that the job skips.
+    pub(crate) fn abandons(&self, name: &TableName) -> bool {
+        self.restart.is_some() && self.leaving.contains(name) && self.scope.selector().choice(name).is_some()
+    }
+
     /// Returns the progress after the change is committed. `copy` has one row for each table to be copied, in the same order.
     pub fn progress_after(&self, mut progress: Progress, copy: Vec<CopyRow>) -> Progress {
-        if let Some(restart) = self.restart.clone() {
+        if let Some(mut restart) = self.restart.clone() {
+            let is_mirror = |table: &&TableSchema| !table.keeps_history() && !table.keeps_deleted_rows();
+            let abandoned = progress.tables.iter().filter(|table| self.abandons(&table.name));
+            restart.catalog.set_abandoned(&progress.catalog, abandoned.filter(is_mirror));
             progress = Progress {
                 seq: progress.seq,
                 executed: restart.executed,
@@ -132,7 +150,8 @@ impl ScopeChange {
                 None => progress.copy.push(row),
             }
         }
-        for table in self.leaving.iter().chain(self.copied.iter().map(|by| &by.table.name)) {
+        let removed = self.leaving.iter().filter(|name| !self.abandons(name));
+        for table in removed.chain(self.copied.iter().map(|by| &by.table.name)) {
             progress.catalog.forget(table);
         }
         for (schema, collation) in &self.collations {

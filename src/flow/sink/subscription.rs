@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 use crate::core::ids::SourceEpoch;
 use crate::core::job::skip;
 use crate::core::job::spec::JobSpec;
-use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
 use crate::flow::byte_channel::channel;
 use crate::flow::error::FlowError;
@@ -41,12 +40,14 @@ pub(crate) enum SubscriptionEnd {
 }
 
 /// Subscribes to `peer`, starting at the sink's position. Only errors of the target are returned as `Err`.
+/// `skipping_request` is the version of the last `peer resync JOB` whose backlog could not be applied.
 pub(crate) async fn run<S: Sink>(
     args: &SinkArgs,
     sink: &mut S,
     meter: &Arc<SinkMeter>,
     peer: &SourcePeer,
     src_epoch: SourceEpoch,
+    skipping_request: Option<u64>,
     stop: &CancellationToken,
 ) -> Result<SubscriptionEnd, FlowError> {
     let window_bytes = args.window_bytes.min(args.memory_bytes / 4).max(1);
@@ -65,7 +66,16 @@ pub(crate) async fn run<S: Sink>(
         None if sink.progress().is_fresh() && args.may_recover() => Arc::new(asked.for_recovery()),
         None => asked,
     };
-    let opening = open(args, &spec, next_scope, sink, peer, src_epoch, window_bytes);
+    let progress = Progress {
+        skips: skip::set_of(&args.skips).subtract(sink.progress().executed.gtids()),
+        target_uuid: sink.server_id().to_owned(),
+        // The scope is omitted here because it is sent as part of the spec.
+        scope: None,
+        next_scope: next_scope.map(Box::new),
+        skips_backlog: skipping_request.is_some() && skipping_request == present.open_request(&scope),
+        ..sink.progress().clone()
+    };
+    let opening = open(args, &spec, progress, sink, peer, src_epoch, window_bytes);
     let stream = tokio::select! {
         () = stop.cancelled() => return Ok(SubscriptionEnd::Stopped),
         opened = opening => match opened {
@@ -116,20 +126,12 @@ pub(crate) async fn run<S: Sink>(
 async fn open<S: Sink>(
     args: &SinkArgs,
     spec: &JobSpec,
-    next_scope: Option<JobScope>,
+    progress: Progress,
     sink: &S,
     peer: &SourcePeer,
     src_epoch: SourceEpoch,
     window_bytes: u64,
 ) -> Result<Stream, FlowError> {
-    let progress = Progress {
-        skips: skip::set_of(&args.skips).subtract(sink.progress().executed.gtids()),
-        target_uuid: sink.server_id().to_owned(),
-        // The scope is omitted here because it is sent as part of the spec.
-        scope: None,
-        next_scope: next_scope.map(Box::new),
-        ..sink.progress().clone()
-    };
     let subscribe = Subscribe {
         job: args.request.job.name.clone(),
         incarnation: args.request.job.incarnation,

@@ -19,6 +19,7 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
+use crate::core::job::backlog;
 use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
@@ -26,6 +27,7 @@ use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::delay_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
 use crate::core::scope::job_scope::{LOST_PROGRESS, RestartPermission};
+use crate::core::stream::progress::Progress;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -142,6 +144,14 @@ impl SinkArgs {
         let asked_at = self.spec.resyncs.get(LOST_PROGRESS);
         asked_at.is_some_and(|epoch| self.request.epoch_seen <= Epoch(*epoch))
     }
+
+    /// Returns the version of the `peer resync JOB` that lets the job skip its backlog after `error`; `None` if the error stands.
+    fn request_that_skips(&self, error: &FlowError, progress: &Progress) -> Option<u64> {
+        let spec = self.live.borrow();
+        let request = progress.scope.as_ref()?.open_request(&spec.scope())?;
+        let is_skipped = backlog::is_skipped_after(error.code(), error.remedy().as_ref(), &spec, &progress.tables);
+        is_skipped.then_some(request)
+    }
 }
 
 /// Runs until `stop`, or until an error that a different source cannot fix. On `stop`, it completes the commit in progress,
@@ -206,6 +216,7 @@ async fn run_as_owner<S: Sink>(
     let mut idle = 0;
     let mut last: Option<(Epoch, Seq)> = None;
     let mut last_commit = args.last_commit.clone();
+    let mut skipping_request = None;
     loop {
         if let Some((epoch, _)) = last {
             expect_fence::<S>(args, target, epoch).await?;
@@ -254,13 +265,20 @@ async fn run_as_owner<S: Sink>(
             sink.close().await;
             continue;
         }
-        let error = match follow_sources(args, &mut sink, meter, stop).await {
+        let error = match follow_sources(args, &mut sink, meter, skipping_request, stop).await {
             Ok(()) => return sink.release().await,
             Err(error) => error.classify(!sink.progress().is_fresh()),
         };
         meter.conflicts(sink.conflicts());
         last_commit = Some((sink.server_id().to_owned(), sink.progress().seq));
+        let request = args.request_that_skips(&error, sink.progress());
         match error.disposition() {
+            Disposition::Fatal if request > skipping_request => {
+                warn!(job = %args.request.job, %error, "the backlog cannot be applied, so the resynchronization skips the rest of it");
+                skipping_request = request;
+                sink.close().await;
+                continue;
+            }
             Disposition::Superseded => sink.close().await,
             disposition if disposition.is_transient() && matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.request.job, epoch = epoch.0, %error, "target failed, acquiring it again");
@@ -365,6 +383,7 @@ async fn follow_sources<S: Sink>(
     args: &SinkArgs,
     sink: &mut S,
     meter: &Arc<SinkMeter>,
+    skipping_request: Option<u64>,
     stop: &CancellationToken,
 ) -> Result<(), FlowError> {
     let mut choice = SourceChoice::default();
@@ -398,7 +417,7 @@ async fn follow_sources<S: Sink>(
         )
         .await?;
         let before = sink.progress().seq;
-        let ended = follow(args, sink, meter, &peer, src_epoch, stop).await;
+        let ended = follow(args, sink, meter, &peer, src_epoch, skipping_request, stop).await;
         meter.forget_received();
         let error = match ended? {
             SubscriptionEnd::Stopped if stop.is_cancelled() => return Ok(()),
@@ -437,10 +456,11 @@ async fn follow<S: Sink>(
     meter: &Arc<SinkMeter>,
     peer: &SourcePeer,
     src_epoch: SourceEpoch,
+    skipping_request: Option<u64>,
     stop: &CancellationToken,
 ) -> Result<SubscriptionEnd, FlowError> {
     let until = stop.child_token();
-    let following = subscription::run(args, sink, meter, peer, src_epoch, &until);
+    let following = subscription::run(args, sink, meter, peer, src_epoch, skipping_request, &until);
     tokio::pin!(following);
     tokio::select! {
         ended = &mut following => return ended,

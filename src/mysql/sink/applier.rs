@@ -835,8 +835,11 @@ impl<'a> Applier<'a> {
     async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), FlowError> {
         self.commit_empty().await?;
         // Tables that leave the job get their deferred indexes now, because nothing would build them later. A table that is
-        // copied again gets its indexes after the new copy, unless the index build is already due.
-        let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.affects(&row.table);
+        // copied again gets its indexes after the new copy, unless the index build is already due. The stale rows of an abandoned
+        // table may violate its unique keys.
+        let is_needed = |row: &CopyRow| {
+            change.leaving.contains(&row.table) && !change.abandons(&row.table) || row.is_done && change.affects(&row.table)
+        };
         self.build_indexes(&is_needed).await?;
         self.report.meter().set_activity(Some("preparing the tables".into()));
         let seq = self.target.change_scope(change).await?;

@@ -226,6 +226,7 @@ impl<'a> TableManager<'a> {
                 ExistingTable::Sync
             }
             _ if has_origin => ExistingTable::Empty,
+            ExistingTable::Empty if is_copied && progress.get().catalog.is_abandoned(source) => ExistingTable::Sync,
             existing if content == Content::Empty => existing,
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
             _ => ExistingTable::Empty,

@@ -14,14 +14,14 @@ use tokio::time::{Instant, sleep};
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::DefinitionProgress;
 use crate::core::scope::selection::SelectedTable;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::positions;
-use crate::mysql::source::schema_changes::SchemaChanges;
+use crate::mysql::source::binlog::{logged_ddl, positions};
 use crate::mysql::source::tables;
 
 /// Maximum time to wait for the tables to stop changing, or for a running schema change to release them. After that, the job
@@ -85,7 +85,8 @@ pub enum TableSubset<'a> {
 #[derive(Debug)]
 pub struct DefinitionReader {
     form: PositionForm,
-    changes: SchemaChanges,
+    /// The end of the part of the binary log that was searched for changes to `known`.
+    checked_until: BinlogPosition,
     known: BTreeMap<TableName, TableSchema>,
     /// Receives the number of tables read so far.
     tables_read: watch::Sender<Option<DefinitionProgress>>,
@@ -99,7 +100,7 @@ impl DefinitionReader {
     pub async fn from_now(session: &mut Session, form: PositionForm) -> Result<Self, Error> {
         Ok(Self {
             form,
-            changes: SchemaChanges::from_now(session).await?,
+            checked_until: positions::binlog_end(session).await?,
             known: BTreeMap::new(),
             tables_read: watch::Sender::default(),
         })
@@ -112,7 +113,7 @@ impl DefinitionReader {
     pub async fn read(&mut self, session: &mut Session, spec: &JobSpec, which: TableSubset<'_>) -> Result<Definitions, Error> {
         let Self {
             form,
-            changes,
+            checked_until,
             known,
             tables_read,
         } = self;
@@ -127,7 +128,9 @@ impl DefinitionReader {
             positions::require_visible(session, &executed).await?;
             // Every transaction in the set is visible by now, including those that created or dropped a table.
             let is_same_choice = choice(session, spec, which).await? == chosen;
-            let statements = changes.next(session).await?;
+            let end = positions::binlog_end(session).await?;
+            let statements = logged_ddl::between(session, checked_until, &end).await?;
+            *checked_until = end;
             let is_quiet = is_same_choice && statements.as_ref().is_some_and(Vec::is_empty);
             match statements {
                 Some(statements) => {

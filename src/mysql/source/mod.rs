@@ -4,6 +4,5 @@ pub mod binlog;
 pub mod chunks;
 pub mod definitions;
 pub(crate) mod replica_set;
-pub(crate) mod schema_changes;
 pub mod session;
 pub(crate) mod tables;

@@ -40,7 +40,7 @@ use crate::mysql::stages::ddl_resolution::DdlResolver;
 use crate::mysql::stages::image_minimizer::ImageMinimizer;
 use crate::mysql::stages::interleaver::{Interleaver, bad_row};
 use crate::mysql::stages::projector::Projector;
-use crate::mysql::stages::scope_lookup::ScopeLookup;
+use crate::mysql::stages::scope_lookup::{AwaitedBacklog, ScopeLookup};
 
 /// The stage's position, published at each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,8 +105,7 @@ pub async fn run(args: InterleaveArgs) -> Result<Infallible, FlowError> {
         lookup: None,
         awaits_lookup: false,
         found: None,
-        was_postponed: false,
-        masked_backlog: None,
+        backlog: None,
         reported_wait: None,
         gap: GapDetector::default(),
         is_idle: None,
@@ -129,10 +128,8 @@ struct InterleaveStage {
     awaits_lookup: bool,
     /// The result of a finished scope lookup. It is applied once the open transaction has ended.
     found: Option<ScopeLookup>,
-    /// Whether the change of scope has already been postponed once to let the stream catch up.
-    was_postponed: bool,
-    /// The transactions that are sent with the former masks, before the change of scope that ends them.
-    masked_backlog: Option<TransactionSet>,
+    /// What the change of scope waits for; `None` until its first lookup has finished.
+    backlog: Option<AwaitedBacklog>,
     /// The prepared transactions as last reported to the sink.
     reported_wait: Option<PreparedWait>,
     gap: GapDetector,
@@ -147,6 +144,11 @@ impl InterleaveStage {
         let mut answers = self.args.answers.subscribe();
         self.follow_scope(true);
         loop {
+            // A finished lookup or the end of a scan may have made the change of scope possible, and no event need follow.
+            if self.found.is_some() {
+                self.end_with_scope(&mut items).await?;
+                self.emit(&mut items).await?;
+            }
             let waits = self.awaits_lookup && self.may_change_scope();
             let takes_events = !self.is_over && !waits && !self.holds_stream();
             let takes_pieces = !self.args.held.is_full();
@@ -190,13 +192,11 @@ impl InterleaveStage {
                     self.take_answers(&mut items).await?;
                 }
                 Ok(()) = self.args.next_scope.changed(), if !self.is_over => {
-                    self.was_postponed &= self.masked_backlog.take().is_none();
+                    self.backlog = None;
                     self.follow_scope(false);
                 }
                 found = await_lookup(&mut self.lookup), if !self.is_over => {
                     self.found = Some(found?);
-                    self.end_with_scope(&mut items).await?;
-                    self.emit(&mut items).await?;
                 }
                 changed = self.args.heartbeats.changed() => {
                     changed.map_err(|_| FlowError::Ended("the source's clock was read"))?;
@@ -280,7 +280,7 @@ impl InterleaveStage {
         let next = next_scope.borrow_and_update().clone();
         (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
         if let Some(next) = next.filter(|next| **next != scope) {
-            let next = scope.step_towards(&next);
+            let next = scope.step_towards(&next, &tables.iter().map(|table| &table.name).collect());
             let is_copied_again = |table: &TableSchema| scope.effect(&next, &table.name) == Some(ScopeEffect::CopiedAgain);
             self.awaits_lookup = is_beginning || tables.iter().any(is_copied_again);
             let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
@@ -309,24 +309,20 @@ impl InterleaveStage {
             self.awaits_lookup = true;
             return Ok(());
         }
-        if !self.was_postponed
-            && let Some(backlog) = found.masked_backlog().await?
-        {
-            self.was_postponed = true;
-            self.masked_backlog = Some(backlog);
-            self.follow_scope(false);
-            return Ok(());
+        if self.backlog.is_none() {
+            self.backlog = Some(found.awaited_backlog().await?);
+            if !self.may_change_scope() {
+                self.found = Some(found);
+                return Ok(());
+            }
         }
-        if !self.was_postponed
-            && let Some(ahead) = found.required_position().await?
-        {
-            self.was_postponed = true;
-            self.args.unfinished.union(&ahead);
-            self.follow_scope(false);
-            return Ok(());
-        }
+        let passed = self.backlog.take().unwrap_or_default();
         let change = found
-            .finish(self.args.interleaver.processed(), self.args.interleaver.probable_position())
+            .finish(
+                self.args.interleaver.processed(),
+                self.args.interleaver.probable_position(),
+                &passed,
+            )
             .await?;
         items.push(Item::Scope(Box::new(change)));
         self.end();
@@ -335,14 +331,11 @@ impl InterleaveStage {
 
     fn may_change_scope(&self) -> bool {
         let processed = self.args.interleaver.processed().gtids();
-        // The rows of a prepared transaction are sent when it commits.
-        let is_sent = |backlog: &TransactionSet| {
-            backlog.is_subset_of(processed) && backlog.subtract(&self.args.interleaver.waiting()) == *backlog
-        };
+        let is_passed = |backlog: &AwaitedBacklog| backlog.is_passed(processed, || self.args.interleaver.waiting());
         self.args.interleaver.is_at_boundary()
             && !self.holds_stream()
             && self.args.unfinished.is_subset_of(processed)
-            && self.masked_backlog.iter().all(is_sent)
+            && self.backlog.as_ref().is_none_or(is_passed)
     }
 
     fn end(&mut self) {

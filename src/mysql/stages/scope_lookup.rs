@@ -4,9 +4,11 @@
 //! quick step, `finish`, runs while merging is paused between two transactions, and returns the definitions that are valid at that
 //! point of the stream.
 
+use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::core::ddl::mask_guard;
@@ -26,9 +28,9 @@ use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
+use crate::mysql::source::binlog::logged_ddl::{self, LoggedDdl};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::definitions::{DefinitionReader, Definitions, TableSubset};
-use crate::mysql::source::schema_changes::SchemaChanges;
 use crate::mysql::source::session::{self, check_server};
 use crate::mysql::source::tables;
 
@@ -39,6 +41,25 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 /// Maximum backlog, in transactions, that is searched for a statement that changed a table's definition. A longer backlog is
 /// assumed to contain such a statement.
 const SEARCHED_TRANSACTIONS_MAX: u64 = 100_000;
+
+/// The part of the binary log that the stream must pass before a change of scope.
+#[derive(Debug, Default)]
+pub struct AwaitedBacklog {
+    transactions: TransactionSet,
+    /// Whether its prepared XA transactions must also have ended, because their rows are sent only then.
+    includes_commits: bool,
+    /// The tables to copy afterwards. They existed at its end, but the job did not know them. A statement that creates one of them ends
+    /// the stream, and this wait with it.
+    unknown_tables: Vec<TableName>,
+}
+
+impl AwaitedBacklog {
+    /// `prepared` returns the processed transactions that wait for their XA COMMIT.
+    pub fn is_passed(&self, processed: &TransactionSet, prepared: impl FnOnce() -> TransactionSet) -> bool {
+        self.transactions.is_subset_of(processed)
+            && (!self.includes_commits || self.transactions.subtract(&prepared()) == self.transactions)
+    }
+}
 
 /// A lookup on the source for a change to the job's set of tables.
 #[derive(Debug)]
@@ -52,6 +73,10 @@ pub struct ScopeLookup {
     /// The tables of the job as the target has them.
     known: Vec<TableSchema>,
     concerned: AffectedTables,
+    /// The source's selected tables that are not in `known`.
+    unknown: Vec<TableName>,
+    /// The statements in the backlog, once a table has needed them. See `logged_ddl::between` for `None`.
+    statements: OnceCell<Option<Vec<LoggedDdl>>>,
     made_at: Instant,
 }
 
@@ -80,9 +105,11 @@ impl ScopeLookup {
             spec: spec.with_scope(&next),
             known,
             concerned: AffectedTables::default(),
+            unknown: Vec::new(),
+            statements: OnceCell::new(),
             made_at: Instant::now(),
         };
-        lookup.find_tables().await?;
+        lookup.find_tables(&[]).await?;
         lookup.made_at = Instant::now();
         Ok(lookup)
     }
@@ -93,15 +120,32 @@ impl ScopeLookup {
         self.made_at.elapsed() > AGE_MAX
     }
 
-    /// Returns the transactions that the stream must process before the scope change can apply; `None` if it need not wait. It
-    /// must wait if the change resyncs a table that the job does not know yet, because the stream has not reached that table's
-    /// `CREATE` or `RENAME` and so lacks its definition.
-    pub async fn required_position(&mut self) -> Result<Option<TransactionSet>, Error> {
+    /// Returns what the stream must pass before the change can apply. That is nothing if the change begins a resynchronization of known
+    /// tables, because the job may be unable to apply the backlog without it.
+    ///
+    /// # Errors
+    /// The source cannot be queried.
+    pub async fn awaited_backlog(&mut self) -> Result<AwaitedBacklog, Error> {
+        let scope = self.spec.scope();
+        let ends_masks = self.before.ends_former_masks(&scope);
+        let ends_backlog = self.before.ends_backlog(&scope);
+        if !ends_masks && !ends_backlog && !self.is_ahead_of_stream() {
+            return Ok(AwaitedBacklog::default());
+        }
+        Ok(AwaitedBacklog {
+            transactions: positions::executed(&mut self.session, self.form).await?,
+            includes_commits: ends_masks,
+            unknown_tables: if ends_backlog { self.unknown.clone() } else { Vec::new() },
+        })
+    }
+
+    /// Whether the change should wait for the `CREATE` or `RENAME` of a table that it copies again.
+    fn is_ahead_of_stream(&self) -> bool {
         let scope = self.spec.scope();
         let [old, new] = [&self.before, &scope].map(JobScope::selector);
         // The stream must not continue without a new mask.
         if scope.selection().former != self.before.selection().former {
-            return Ok(None);
+            return false;
         }
         let mapping = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.mapping());
         let is_ahead = |name: &TableName| {
@@ -111,18 +155,7 @@ impl ScopeLookup {
                 && self.known.iter().all(|table| table.name != *name)
         };
         let AffectedTables { copied, leaving } = &self.concerned;
-        if !leaving.is_empty() || !copied.iter().any(is_ahead) {
-            return Ok(None);
-        }
-        Ok(Some(positions::executed(&mut self.session, self.form).await?))
-    }
-
-    /// Returns the transactions that must still be sent with the former masks; `None` unless the change ends those masks.
-    pub async fn masked_backlog(&mut self) -> Result<Option<TransactionSet>, Error> {
-        if !self.before.ends_former_masks(&self.spec.scope()) {
-            return Ok(None);
-        }
-        Ok(Some(positions::executed(&mut self.session, self.form).await?))
+        leaving.is_empty() && copied.iter().any(is_ahead)
     }
 
     /// Returns the scope change as of `processed`. Nothing may be merged meanwhile, or a statement that alters one of the tables
@@ -130,9 +163,14 @@ impl ScopeLookup {
     ///
     /// # Errors
     /// Same as `begin`.
-    pub async fn finish(mut self, processed: &Position, position: &BinlogPosition) -> Result<ScopeChange, Error> {
+    pub async fn finish(
+        mut self,
+        processed: &Position,
+        position: &BinlogPosition,
+        passed: &AwaitedBacklog,
+    ) -> Result<ScopeChange, Error> {
         positions::require_visible(&mut self.session, processed.gtids()).await?;
-        let read = self.find_tables().await?;
+        let read = self.find_tables(&passed.unknown_tables).await?;
         let missing = read.executed.subtract(processed.gtids());
         // With a file position, the size of the backlog is unknown, so the backlog is always searched.
         let mut copied = Vec::new();
@@ -241,26 +279,37 @@ impl ScopeLookup {
             return Ok(None);
         }
         let names: Vec<TableName> = known.definition.parents().into_iter().chain([name]).cloned().collect();
-        let statements = SchemaChanges::after(position.clone()).next(&mut self.session).await?;
-        let is_explained = statements.is_none_or(|statements| statements.iter().any(|statement| statement.may_change(&names)));
+        let session = &mut self.session;
+        let reading = self.statements.get_or_try_init(|| async move {
+            let end = positions::binlog_end(session).await?;
+            logged_ddl::between(session, position, &end).await
+        });
+        let is_explained = reading
+            .await?
+            .as_ref()
+            .is_none_or(|statements| statements.iter().any(|statement| statement.may_change(&names)));
         Ok(is_explained.then_some(known))
     }
 
     /// Finds the currently affected tables, and returns the definitions of those to be copied. Definitions read earlier are
-    /// reused.
-    async fn find_tables(&mut self) -> Result<Definitions, Error> {
+    /// reused. `missed` are tables whose creation the stream has passed without adding them to the job.
+    async fn find_tables(&mut self, missed: &[TableName]) -> Result<Definitions, Error> {
         let chosen = tables::chosen(&mut self.session, &self.spec).await?.map_err(tables::first)?;
         let found: Vec<TableName> = chosen.into_iter().map(|chosen| chosen.name).collect();
         let next = self.spec.scope();
         let mut concerned = AffectedTables::new(&self.before, &next, &self.known, &found);
-        if self.before.has_masks() || next.has_masks() {
-            // The update cannot wait for the stream to reach a new table, so the stream applies the new rule when it gets there.
+        let known: BTreeSet<&TableName> = self.known.iter().map(|table| &table.name).collect();
+        let begins_resync = self.before.begins_resync(&next, &known);
+        if begins_resync || self.before.has_masks() || next.has_masks() {
+            // The change cannot wait for the stream to reach a new table, so the stream applies the new rule when it gets there.
             concerned.copied.retain(|name| {
-                self.known.iter().any(|table| table.name == *name)
+                known.contains(name)
                     || self.before.effect(&next, name) == Some(ScopeEffect::Comes)
-                    || self.before.is_older(&next, name)
+                    || !begins_resync && self.before.is_older(&next, name)
             });
         }
+        self.unknown = found.into_iter().filter(|name| !known.contains(name)).collect();
+        concerned.add_copied(self.unknown.iter().filter(|name| missed.contains(name)), &self.known);
         let which = TableSubset::Some(&concerned.copied);
         let read = self.reader.read(&mut self.session, &self.spec, which).await?;
         if concerned != self.concerned {

@@ -361,7 +361,10 @@ impl SourceStages<'_> {
     /// of the stream and returns `None`.
     async fn start_or_restart(&self, session: &mut Session, progress: Progress) -> Result<Option<Start>, FlowError> {
         let next = progress.next_scope.clone().unwrap_or_else(|| Box::new(self.spec.scope()));
-        let permission = self.spec.scope().restart_permission(&next);
+        let permission = match self.spec.scope().restart_permission(&next) {
+            RestartPermission::IfBroken if progress.skips_backlog => RestartPermission::Now,
+            permission => permission,
+        };
         let known: Vec<TableName> = progress.tables.iter().map(|table| table.name.clone()).collect();
         let known_tables = (permission != RestartPermission::Never).then(|| progress.tables.clone());
         let tables_read = &self.watches.tables_read;

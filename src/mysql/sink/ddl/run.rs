@@ -32,6 +32,9 @@ use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use tracing::warn;
 
+/// The errors for a statement on a missing table: no such file (MySQL 5.7), no such schema, and no such table.
+const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];
+
 /// The job's settings for one schema change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DdlRequest {
@@ -190,7 +193,7 @@ impl DdlRun {
     /// Plans the steps, and determines whether an earlier owner has already run them. Does not change the job's tables.
     pub(crate) async fn plan(&mut self) -> Result<(), Error> {
         let planned = Box::pin(self.plan_steps()).await;
-        planned.map_err(|error| with_context(&self.at.ddl, error))
+        self.explain_refusal(planned).await
     }
 
     async fn plan_steps(&mut self) -> Result<(), Error> {
@@ -269,7 +272,39 @@ impl DdlRun {
             plan: std::mem::take(&mut self.plan),
             is_refused: &mut self.is_refused,
         };
-        steps.run().await.map_err(|error| with_context(&self.at.ddl, error))
+        let outcome = steps.run().await;
+        self.explain_refusal(outcome).await
+    }
+
+    /// Converts the target's refusal of a statement into an error that includes both the statement and the server's message.
+    async fn explain_refusal(&mut self, outcome: Result<(), Error>) -> Result<(), Error> {
+        match &outcome {
+            Err(error @ Error::Server { code, message, .. }) if error.disposition() == Disposition::Fatal => {
+                let missing_table = if TABLE_NOT_FOUND.contains(code) {
+                    self.missing_table().await?
+                } else {
+                    None
+                };
+                Err(Error::DdlFailed {
+                    gtid: self.at.ddl.gtid.to_string(),
+                    statement: self.at.ddl.excerpt(),
+                    reason: redactable!("error {code}: {}", message),
+                    missing_table: missing_table.map(Box::new),
+                })
+            }
+            _ => outcome,
+        }
+    }
+
+    /// Returns the first of the affected target tables that does not exist.
+    async fn missing_table(&mut self) -> Result<Option<TableName>, Error> {
+        let names: Vec<TableName> = self.at.outcome.tables().map(|table| table.target_name().clone()).collect();
+        for name in names {
+            if !inspect::table_exists(&mut self.session, &name).await? {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
     }
 
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
@@ -368,18 +403,6 @@ async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -
     let owner = committer.owner();
     let intent = journal::intent_statements(owner.meta(), owner.job(), next.seq, ddl, attempt);
     committer.commit(&intent, next, 0).await
-}
-
-/// Converts the target's refusal of a statement into an error that includes both the statement and the server's message.
-fn with_context(ddl: &Ddl, error: Error) -> Error {
-    match error {
-        Error::Server { code, ref message, .. } if error.disposition() == Disposition::Fatal => Error::DdlFailed {
-            gtid: ddl.gtid.to_string(),
-            statement: ddl.excerpt(),
-            reason: redactable!("error {code}: {}", message),
-        },
-        other => other,
-    }
 }
 
 fn no_equivalent(at: &DdlContext, missing: &[String]) -> Error {

@@ -5,6 +5,7 @@
 //! Rows are removed only after that. A table that must be emptied or recreated stays marked in the job's progress until that is
 //! done, so that the next owner can finish the work.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
@@ -20,7 +21,7 @@ use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::schema::inspect::table_exists;
+use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session_settings::strict_mode;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::committer::Committer;
@@ -90,6 +91,13 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let mut change = change.clone();
     ddl_session::relax_checks(committer.session().await?.session()).await?;
     let mut alive = KeepAlive::new();
+    for table in before.tables.iter().filter(|_| is_restart) {
+        let successor = after.iter().find(|next| next.target_name() == table.target_name());
+        if successor.is_some() || change.abandons(&table.name) {
+            alive.ping_if_due(committer).await?;
+            drop_former_constraints(table, successor, &before.tables, committer, registry).await?;
+        }
+    }
     let is_kept = |table: &TableSchema| {
         change
             .copied
@@ -154,6 +162,42 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         "tables of the job changed"
     );
     Ok(seq)
+}
+
+/// Drops the constraints that `table`, one of `tables`, has lost in the skipped part of the log, unless it is shared with other source
+/// tables. A rename may have given their names, which are unique in a schema, to another table. A table without a `successor` loses all
+/// of them, so that it does not block changes to its parents.
+async fn drop_former_constraints(
+    table: &TableSchema,
+    successor: Option<&TableSchema>,
+    tables: &[TableSchema],
+    committer: &mut Committer,
+    registry: &mut TargetTables,
+) -> Result<(), Error> {
+    let server = committer.owner().flavor().server();
+    let names = |table: &TableSchema| -> BTreeSet<String> {
+        let definition = create::translated(&table.live_target_definition(), server);
+        let keys = definition.foreign_keys.into_iter().map(|key| key.name);
+        keys.chain(definition.checks.into_iter().map(|check| check.name)).collect()
+    };
+    let former = &names(table) - &successor.map(names).unwrap_or_default();
+    if former.is_empty() {
+        return Ok(());
+    }
+    let writers = TableManager::new(committer, registry).writers(tables, table).await?;
+    if !matches!(writers, OtherWriters::None | OtherWriters::TargetSite) {
+        return Ok(());
+    }
+    let table = table.live_target_definition();
+    registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
+    let mut session = committer.owner().connect_for_schema_change().await?;
+    let mut live = inspect::definition(&mut session, &table.name).await?.unwrap_or_default();
+    live.foreign_keys
+        .retain(|key| successor.is_none() || former.contains(&key.name));
+    live.checks.retain(|check| former.contains(&check.name));
+    let releasing = staging::release_constraints(&mut session, &table, &live);
+    committer.with_heartbeats(releasing).await??;
+    committer.owner().close_session(session).await
 }
 
 /// Prepares tables for their copy by emptying them, recreating them or creating their staging tables, as needed. If `stop`

@@ -61,6 +61,7 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         scope: read_json(session, meta, job, "scope").await?,
         catalog: read_json(session, meta, job, "catalog").await?.unwrap_or_default(),
         next_scope: None,
+        skips_backlog: false,
         skips: TransactionSet::default(),
         target_uuid: String::new(),
         unfinished: TransactionSet::default(),

@@ -16,7 +16,7 @@ use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::listing::{self, EVENTS_NOT_SHOWN, EventListing};
+use crate::mysql::source::binlog::listing::EventListing;
 use crate::mysql::source::binlog::positions::binlog_end;
 use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::statement::Statement;
@@ -187,16 +187,7 @@ impl HiddenWrites {
         if !is_at_or_after(&self.scanned_until, position) {
             self.scanned_until = position.clone();
         }
-        let files = listing::files(session).await?.into_iter().map(|(file, _)| file);
-        let files: Vec<String> = files.skip_while(|file| *file != self.scanned_until.file).collect();
-        let mut is_unknown = files.is_empty();
-        for file in &files {
-            match self.scan(session, file).await {
-                Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => is_unknown = true,
-                scanned => scanned?,
-            }
-        }
-        is_unknown |= self.removals.len() >= NAMES_MAX;
+        let is_unknown = !self.collect_removals(session).await?;
         let is_named = |name: &str| {
             let name = name.to_lowercase();
             self.removals.iter().any(|(removed, _)| *removed == name)
@@ -206,24 +197,26 @@ impl HiddenWrites {
         Ok(changed.cloned().map(WriteRisk::Changed))
     }
 
-    async fn scan(&mut self, session: &mut Session, file: &str) -> Result<(), Error> {
-        let mut events = if file == self.scanned_until.file {
-            EventListing::from(self.scanned_until.clone())
-        } else {
-            EventListing::for_file(file)
-        };
-        while !events.is_at_end() && self.removals.len() < NAMES_MAX {
-            for event in events.next_page(session).await? {
+    /// Reads the log from `scanned_until` to its end. Returns false if some removals may be missing.
+    async fn collect_removals(&mut self, session: &mut Session) -> Result<bool, Error> {
+        let end = binlog_end(session).await?;
+        let mut listing = EventListing::from(self.scanned_until.clone());
+        while !listing.has_reached(&end) && self.removals.len() < NAMES_MAX {
+            let Some(events) = listing.next_page_towards(session, &end).await? else {
+                return Ok(false);
+            };
+            let file = listing.file();
+            for event in events {
                 if event.begins_transaction() {
-                    (self.scanned_until.file, self.scanned_until.offset) = (file.to_owned(), event.offset);
-                } else if event.kind.starts_with("Query") {
-                    let names = removed_names(&event.info).into_iter();
+                    self.scanned_until = BinlogPosition::new(file, event.offset);
+                } else if event.statement().is_some() {
+                    let names = removed_names(&event.info()).into_iter();
                     self.removals
                         .extend(names.map(|name| (name, (file.to_owned(), event.offset))));
                 }
             }
         }
-        Ok(())
+        Ok(listing.file() == end.file && self.removals.len() < NAMES_MAX)
     }
 }
 

@@ -1,6 +1,15 @@
 //! Reads the binary log as SHOW BINARY LOGS and SHOW BINLOG EVENTS describe it, in pages, so that no statement runs for long.
+//!
+//! Only the server's list of files says which file comes next: a file has no Rotate event if a shutdown or a crash ended it.
 
-use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
+use std::borrow::Cow;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{DriverError, FromRowError};
+use tokio::time::{Instant, sleep};
+
+use crate::core::stream::position::{BinlogPosition, FIRST_EVENT, is_at_or_after};
 use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -8,6 +17,12 @@ use crate::mysql::session::Session;
 
 /// Events per result set. At about 100 bytes each, a page stays far below a megabyte.
 const PAGE_EVENTS: usize = 5_000;
+/// Size of the events' descriptions at which a page ends early. They include whole statements.
+const PAGE_BYTES: usize = 16 << 20;
+/// Timeout for reading a page, and for the wait for events that the server has written but does not show yet (an estimate).
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Polling interval during that wait. The server shows the events once they are on disk.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Error code that SHOW BINLOG EVENTS returns if an event exceeds the server's `max_allowed_packet` or the file has been purged.
 pub(crate) const EVENTS_NOT_SHOWN: u16 = 1220;
 
@@ -15,11 +30,21 @@ pub(crate) const EVENTS_NOT_SHOWN: u16 = 1220;
 pub(crate) struct LoggedEvent {
     pub offset: u64,
     pub kind: String,
-    /// The `Info` column, which describes the event as text.
-    pub info: String,
+    /// The `Info` column. It shows a statement in the character set in which the client sent it.
+    info: Vec<u8>,
 }
 
 impl LoggedEvent {
+    /// The server's description of the event. It is empty for the statement that a row event is annotated with.
+    pub(crate) fn info(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.info)
+    }
+
+    /// Returns the text of a query event, to which the server prefixes the default schema: ``use `shop`; ALTER …``.
+    pub(crate) fn statement(&self) -> Option<&[u8]> {
+        self.kind.starts_with("Query").then_some(&self.info)
+    }
+
     pub(crate) fn begins_transaction(&self) -> bool {
         self.kind == "Anonymous_Gtid" || self.kind.starts_with("Gtid") && self.kind != "Gtid_list"
     }
@@ -40,11 +65,12 @@ impl LoggedEvent {
     /// Returns the ID of the transaction that starts with this event in `file`. Returns `None` if the event does not start a
     /// transaction, or if the transaction has no ID in the position form `form`.
     pub(crate) fn transaction(&self, file: &str, form: PositionForm) -> Option<TransactionId> {
+        let info = self.info();
         let text = match form {
             _ if !self.begins_transaction() => None,
             PositionForm::File => return TransactionId::at(file, self.offset).ok(),
-            PositionForm::Gtids => self.info.split('\'').nth(1),
-            PositionForm::Domains => self.info.rsplit_once("GTID ")?.1.split(' ').next(),
+            PositionForm::Gtids => info.split('\'').nth(1),
+            PositionForm::Domains => info.rsplit_once("GTID ")?.1.split(' ').next(),
         };
         TransactionId::parse(text?).ok()
     }
@@ -52,11 +78,11 @@ impl LoggedEvent {
     /// Returns the transactions of all earlier files, if this is the event that lists them.
     pub(crate) fn previous_transactions(&self) -> Option<TransactionSet> {
         let is_list = matches!(self.kind.as_str(), "Previous_gtids" | "Gtid_list");
-        is_list.then(|| TransactionSet::parse(self.info.trim_matches(['[', ']'])).ok())?
+        is_list.then(|| TransactionSet::parse(self.info().trim_matches(['[', ']'])).ok())?
     }
 }
 
-/// A cursor in one file that advances with each page.
+/// A cursor that advances with each page.
 pub(crate) struct EventListing {
     next: BinlogPosition,
     is_at_end: bool,
@@ -83,12 +109,69 @@ impl EventListing {
         self.is_at_end
     }
 
+    /// The file from which the last page was read.
+    pub(crate) fn file(&self) -> &str {
+        &self.next.file
+    }
+
+    pub(crate) fn has_reached(&self, position: &BinlogPosition) -> bool {
+        is_at_or_after(&self.next, position)
+    }
+
+    /// Returns the next events, and continues in the following file if necessary. `end` is a position that the log had reached before
+    /// the first page was read. Returns `None` if the server cannot show the events, or does not have the cursor's file.
+    ///
+    /// # Errors
+    /// The connection failed, or the server did not show the events before `end` in time.
+    pub(crate) async fn next_page_towards(
+        &mut self,
+        session: &mut Session,
+        end: &BinlogPosition,
+    ) -> Result<Option<Vec<LoggedEvent>>, Error> {
+        if self.next.file.is_empty() || self.is_at_end && self.next.file != end.file && !self.enter_next_file(session).await? {
+            return Ok(None);
+        }
+        let start = self.next.offset;
+        let deadline = Instant::now() + READ_TIMEOUT;
+        loop {
+            let events = match self.next_page(session).await {
+                Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => return Ok(None),
+                events => events?,
+            };
+            if self.next.offset > start || self.is_at_end && self.next.file != end.file {
+                return Ok(Some(events));
+            }
+            // The events of a compressed transaction may share one position, at which no later page can begin.
+            if !self.is_at_end {
+                return Ok(None);
+            }
+            if Instant::now() >= deadline {
+                return Err(Error::timed_out(
+                    session.address(),
+                    "waiting for the end of the binary log",
+                    READ_TIMEOUT,
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Moves to the start of the following file. Returns false if the server lists none.
+    async fn enter_next_file(&mut self, session: &mut Session) -> Result<bool, Error> {
+        let files = files(session).await?;
+        let Some((file, _)) = files.iter().skip_while(|(file, _)| *file != self.next.file).nth(1) else {
+            return Ok(false);
+        };
+        *self = Self::for_file(file);
+        Ok(true)
+    }
+
+    /// Returns the next events of the current file.
     pub(crate) async fn next_page(&mut self, session: &mut Session) -> Result<Vec<LoggedEvent>, Error> {
         self.read(session, PAGE_EVENTS).await
     }
 
     async fn read(&mut self, session: &mut Session, events_max: usize) -> Result<Vec<LoggedEvent>, Error> {
-        // Read `Info` as bytes, because statements are shown in the character set in which the client sent them.
         type Columns = (String, u64, String, u32, u64, Vec<u8>);
         let BinlogPosition { file, offset } = &self.next;
         let sql = format!(
@@ -96,22 +179,37 @@ impl EventListing {
             quote::text(file),
             events_max + 1
         );
-        let mut rows = session.rows::<Columns>(sql).await?;
-        // MariaDB shows no end position for events inside a transaction. One extra event is therefore fetched, and its start
-        // position marks the end of a full page.
-        self.is_at_end = rows.len() <= events_max;
-        self.next.offset = match rows.pop_if(|_| !self.is_at_end) {
-            Some((_, begin, ..)) => begin,
-            None => rows
-                .last()
-                .map_or(*offset, |(_, begin, _, _, end, _)| full_offset(*begin, *end)),
-        };
-        let event = |(_, offset, kind, _, _, info): Columns| LoggedEvent {
-            offset,
-            kind,
-            info: String::from_utf8_lossy(&info).into_owned(),
-        };
-        Ok(rows.into_iter().map(event).collect())
+        let mut next_offset = *offset;
+        let mut is_at_end = true;
+        let reading = session.scan(READ_TIMEOUT, "a list of binary log events", async |conn| {
+            let mut rows = conn.query_iter(sql).await?;
+            let mut events = Vec::new();
+            let mut bytes = 0;
+            while let Some(row) = rows.next().await? {
+                let (_, offset, kind, _, end, info): Columns =
+                    mysql_async::from_row_opt(row).map_err(|FromRowError(row)| DriverError::FromRow { row })?;
+                // MariaDB shows no end position for events inside a transaction. One extra event is therefore fetched, and its start
+                // position marks the end of a full page.
+                next_offset = offset;
+                if events.len() == events_max || bytes > PAGE_BYTES {
+                    is_at_end = false;
+                    break;
+                }
+                if end != 0 {
+                    next_offset = full_offset(offset, end);
+                }
+                let is_annotation = matches!(kind.as_str(), "Rows_query" | "Annotate_rows");
+                let info = if is_annotation { Vec::new() } else { info };
+                bytes += info.len();
+                events.push(LoggedEvent { offset, kind, info });
+            }
+            rows.drop_result().await?;
+            Ok(events)
+        });
+        let events = reading.await?;
+        self.next.offset = next_offset;
+        self.is_at_end = is_at_end;
+        Ok(events)
     }
 }
 
@@ -157,18 +255,24 @@ pub(super) async fn last_file_within(session: &mut Session, received: &Transacti
 
 /// Returns the first transaction at or after a binlog position.
 pub(super) async fn next_transaction(session: &mut Session, place: &BinlogPosition) -> Result<Option<LoggedEvent>, Error> {
-    let later = files(session)
-        .await?
-        .into_iter()
-        .skip_while(|(file, _)| *file != place.file)
-        .skip(1);
-    for mut listing in
-        std::iter::once(EventListing::from(place.clone())).chain(later.map(|(file, _)| EventListing::for_file(&file)))
-    {
+    let mut listing = EventListing::from(place.clone());
+    loop {
         let events = listing.read(session, 3).await?;
-        if let Some(event) = events.into_iter().find(LoggedEvent::begins_transaction) {
-            return Ok(Some(event));
+        let first = events.into_iter().find(LoggedEvent::begins_transaction);
+        if first.is_some() || !listing.enter_next_file(session).await? {
+            return Ok(first);
         }
     }
-    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reconstructs_offsets_beyond_four_gigabytes() {
+        assert_eq!(full_offset(100, 200), 200);
+        assert_eq!(full_offset((1 << 32) + 100, 200), (1 << 32) + 200);
+        assert_eq!(full_offset((1 << 32) - 10, 20), (1 << 32) + 20);
+    }
 }

@@ -17,6 +17,7 @@ pub mod heartbeat;
 pub(crate) mod hidden_writes;
 pub(crate) mod history;
 pub(crate) mod listing;
+pub(crate) mod logged_ddl;
 mod mariadb;
 pub(crate) mod marks;
 pub mod offline;

@@ -76,7 +76,7 @@ async fn search_file(
         for event in events.next_page(session).await? {
             if event.begins_transaction() {
                 current = event.transaction(file, form);
-            } else if let Some(place) = wanted.get_mut(&event.info) {
+            } else if let Some(place) = wanted.get_mut(&*event.info()) {
                 place.clone_from(&current);
             }
         }
