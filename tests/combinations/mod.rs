@@ -17,13 +17,23 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools;
-use scenario::Scenario;
+use scenario::{Mode, Scenario};
 use site::Sites;
 use topology::Kind;
 
 #[test]
 #[ignore = "needs MySQL and Percona Toolkit"]
 fn p14_p15_suggested_commands_repair_the_targets() {
+    run_seeds(Mode::Mixed);
+}
+
+#[test]
+#[ignore = "needs MySQL and Percona Toolkit"]
+fn p14_one_resync_ends_a_stop_whatever_the_source_does() {
+    run_seeds(Mode::DuringStop);
+}
+
+fn run_seeds(mode: Mode) {
     let first = setting("FROM", 1);
     let seeds = (first..first + setting("SEEDS", 3)).filter(|seed| is_selected(Kind::of_seed(*seed)));
     let seeds = Mutex::new(seeds);
@@ -32,7 +42,9 @@ fn p14_p15_suggested_commands_repair_the_targets() {
     let mut results: Vec<SeedResult> = std::thread::scope(|scope| {
         let work = |worker| {
             let sites = Sites::new(worker);
-            std::iter::from_fn(next_seed).map(|seed| run_seed(seed, &sites)).collect_vec()
+            std::iter::from_fn(next_seed)
+                .map(|seed| run_seed(seed, mode, &sites))
+                .collect_vec()
         };
         let workers = (0..setting("WORKERS", 3)).map(|worker| scope.spawn(move || work(worker)));
         workers
@@ -53,7 +65,7 @@ enum Failure {
     Difference(String),
     #[error("lost data that the job does not own: {0}")]
     Loss(String),
-    #[error("stop without commands: {0}")]
+    #[error("dead end: {0}")]
     DeadEnd(String),
     #[error("advice that does not work: {0}")]
     BadAdvice(String),
@@ -74,9 +86,9 @@ struct SeedResult {
     verdict: Outcome,
 }
 
-fn run_seed(seed: u64, sites: &Sites) -> SeedResult {
+fn run_seed(seed: u64, mode: Mode, sites: &Sites) -> SeedResult {
     let start = Instant::now();
-    let mut scenario = Scenario::new(seed, sites);
+    let mut scenario = Scenario::new(seed, mode, sites);
     let verdict = catch_unwind(AssertUnwindSafe(|| scenario.run())).unwrap_or(Err(Failure::Panic));
     let title = format!("seed {seed} ({:?}, {:.1?})", Kind::of_seed(seed), start.elapsed());
     match &verdict {

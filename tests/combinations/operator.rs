@@ -26,6 +26,8 @@ pub struct Operator {
     pub may_have_skipped: bool,
     /// Whether any resynchronization was requested in this round. It may overtake a schema change.
     pub has_resynced: bool,
+    /// A job that must not stop again.
+    pub repaired_job: Option<&'static str>,
 }
 
 impl Operator {
@@ -41,6 +43,7 @@ impl Operator {
             answered: Vec::new(),
             may_have_skipped: false,
             has_resynced: false,
+            repaired_job: None,
         }
     }
 
@@ -118,7 +121,7 @@ impl Operator {
         let error = format!("{}: {code} {text}; fix: {fix}", job.name);
         self.note(&format!("-- {error}"));
         let commands: Vec<Vec<String>> = serde_json::from_value(failure["commands"].clone()).unwrap_or_default();
-        if commands.is_empty() {
+        if commands.is_empty() || self.repaired_job == Some(job.name) {
             return Err(Failure::DeadEnd(error));
         }
         let is_purge = commands.iter().any(|arguments| arguments[0] == "purge");

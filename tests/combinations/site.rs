@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 
 use crate::differential::session::{self, Session};
-use crate::support::servers::{Role, Server};
+use crate::support::servers::{self, Role, Server};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Site {
@@ -23,6 +23,12 @@ impl Site {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    Orderly,
+    Crash,
+}
+
 pub struct Sites {
     worker: u64,
     servers: [OnceCell<Server>; 3],
@@ -39,7 +45,21 @@ impl Sites {
     /// Starts the server when it is first needed.
     pub fn server(&self, site: Site) -> Server {
         let role = if site == Site::A { Role::Source } else { Role::Target };
-        *self.servers[site as usize].get_or_init(|| session::start(role, None, &format!("{site:?}{}", self.worker)))
+        *self.servers[site as usize].get_or_init(|| session::start(role, None, &self.server_name(site)))
+    }
+
+    /// Returns when the server accepts connections again. It loses no transaction.
+    pub fn restart(&self, site: Site, shutdown: Shutdown) {
+        if shutdown == Shutdown::Crash {
+            let server = self.server(site);
+            Session::open(server).run("SET sql_log_bin = 0; ALTER INSTANCE ENABLE INNODB REDO_LOG; FLUSH ENGINE LOGS");
+            server.kill();
+        }
+        servers::while_stopped(&self.server_name(site), |_| {});
+    }
+
+    fn server_name(&self, site: Site) -> String {
+        format!("{site:?}{}", self.worker)
     }
 }
 

@@ -129,6 +129,14 @@ impl Topology {
         }
     }
 
+    /// The sites that are compared with the origins.
+    pub fn targets(&self) -> &'static [Site] {
+        match self.kind {
+            Kind::Chain => &[Site::B, Site::C],
+            _ => &[Site::B],
+        }
+    }
+
     /// The sites where the tables are created and altered.
     pub fn origins(&self) -> &'static [Site] {
         match self.kind {
@@ -214,6 +222,11 @@ impl Topology {
     /// Whether the jobs must delete the rows that only the target has (docs/algorithms/resync.md#ownership).
     pub fn owns_all_rows(&self) -> bool {
         self.kind != Kind::Archive && !self.is_merged()
+    }
+
+    /// Whether the sources' current rows determine the target's rows.
+    pub fn is_mirror(&self) -> bool {
+        self.owns_all_rows() && !self.marks_deletes(Table::Items)
     }
 
     /// The job replicates the rows whose `v` is not a multiple of this number.

@@ -50,7 +50,7 @@ pub fn repair(scenario: &mut Scenario<'_>, damage: Damage) -> Outcome {
     Ok(())
 }
 
-fn purge_logs(scenario: &mut Scenario<'_>, job: Job) -> Outcome {
+pub fn purge_logs(scenario: &mut Scenario<'_>, job: Job) -> Outcome {
     if scenario.db.topology.kind == Kind::Chain {
         // The middle site gets new transactions only while the first job runs.
         scenario.settle()?;
@@ -137,7 +137,7 @@ fn lose_progress(scenario: &mut Scenario<'_>, job: Job) {
     scenario.operator().start_peer();
 }
 
-fn write_in_statement_format(scenario: &mut Scenario<'_>) {
+pub fn write_in_statement_format(scenario: &mut Scenario<'_>) {
     let db = &mut scenario.db;
     let table = db.draw_table();
     let sql = writes::insert(db, Site::A, table);
@@ -200,7 +200,7 @@ fn damage_target_rows(scenario: &mut Scenario<'_>) -> Outcome {
 }
 
 /// In a pair, a logged statement would be an ordinary write. In a chain, it must be logged for the next job to follow.
-fn run_on_target(scenario: &mut Scenario<'_>, sql: &str) {
+pub fn run_on_target(scenario: &mut Scenario<'_>, sql: &str) {
     if scenario.db.topology.kind == Kind::Pair {
         scenario.db.run_unlogged(Site::B, sql);
     } else {

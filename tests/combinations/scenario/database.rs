@@ -7,7 +7,7 @@ use peer::core::stream::transaction_set::TransactionSet;
 use crate::combinations::model::TableModel;
 use crate::combinations::oracle::OWN;
 use crate::combinations::scenario::writes;
-use crate::combinations::site::{self, Site, Sites};
+use crate::combinations::site::{self, Shutdown, Site, Sites};
 use crate::combinations::topology::{Kind, Table, Topology};
 use crate::differential::session::Session;
 use crate::support::random::Random;
@@ -77,6 +77,15 @@ impl<'a> Databases<'a> {
             self.run(Site::B, &Table::Items.create_sql());
             self.run(Site::B, "INSERT INTO items (id, v, u) VALUES (1, 0, 3), (9999, 0, 1)");
         }
+    }
+
+    pub fn restart(&mut self, site: Site, shutdown: Shutdown) {
+        self.journal.push(format!("{site:?}: restart the server ({shutdown:?})"));
+        self.sessions.remove(&site);
+        self.sites.restart(site, shutdown);
+        let mut session = Session::open(self.sites.server(site));
+        session.run(&format!("USE {}; SET sql_mode = DEFAULT", self.topology.schema(site)));
+        self.sessions.insert(site, session);
     }
 
     pub fn clean_up(&mut self) {

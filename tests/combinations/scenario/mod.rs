@@ -3,8 +3,10 @@
 mod accidents;
 mod commands;
 mod database;
+mod extra_tables;
 mod neighbor;
 mod schema_changes;
+mod stop;
 mod writes;
 
 use peer::core::stream::transaction_set::TransactionSet;
@@ -20,7 +22,16 @@ use database::Databases;
 const ROUNDS: usize = 3;
 const STEPS_PER_ROUND: u64 = 3;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Several rounds with steps of all kinds, next to a `neighbor`.
+    Mixed,
+    /// The one round of `stop`.
+    DuringStop,
+}
+
 pub struct Scenario<'a> {
+    mode: Mode,
     db: Databases<'a>,
     operator: Operator,
     /// Silent damage that the operator must repair at the end of the round.
@@ -30,10 +41,11 @@ pub struct Scenario<'a> {
 }
 
 impl<'a> Scenario<'a> {
-    pub fn new(seed: u64, sites: &'a Sites) -> Self {
+    pub fn new(seed: u64, mode: Mode, sites: &'a Sites) -> Self {
         let mut random = Random(seed);
         let topology = Topology::draw(seed, &mut random);
         Self {
+            mode,
             db: Databases::new(topology, sites, random),
             operator: Operator::new(),
             damage: None,
@@ -43,6 +55,10 @@ impl<'a> Scenario<'a> {
 
     pub fn run(&mut self) -> Outcome {
         self.start()?;
+        if self.mode == Mode::DuringStop {
+            stop::run(self)?;
+            return self.compare();
+        }
         for _ in 0..ROUNDS {
             self.operator.begin_round();
             self.run_round()?;
@@ -53,7 +69,9 @@ impl<'a> Scenario<'a> {
 
     fn start(&mut self) -> Outcome {
         self.db.create_tables();
-        neighbor::start(self)?;
+        if self.mode == Mode::Mixed {
+            neighbor::start(self)?;
+        }
         for (index, job) in self.db.topology.jobs().into_iter().enumerate() {
             self.operator.run(&["submit", &self.job_file(job)])?;
             if index == 0 {
@@ -88,21 +106,27 @@ impl<'a> Scenario<'a> {
             accidents::repair(self, damage)?;
             self.settle()?;
         }
-        let has_foreign_rows = self.db.topology.has_foreign_rows();
-        if std::mem::take(&mut self.has_lost_progress) || self.operator.has_resynced && has_foreign_rows {
-            for model in self.db.models.values_mut() {
-                model.undecidable_columns.append(&mut model.changed_columns);
-            }
-        }
+        self.excuse_missed_column_changes();
         if accident_step < STEPS_PER_ROUND && self.operator.may_have_skipped {
             self.db.mark_gap();
         }
         Ok(())
     }
 
+    fn excuse_missed_column_changes(&mut self) {
+        let has_foreign_rows = self.db.topology.has_foreign_rows();
+        if std::mem::take(&mut self.has_lost_progress) || self.operator.has_resynced && has_foreign_rows {
+            for model in self.db.models.values_mut() {
+                model.undecidable_columns.append(&mut model.changed_columns);
+            }
+        }
+    }
+
     /// Waits until every job has applied everything. The repair of one job can stop another.
     fn settle(&mut self) -> Outcome {
-        neighbor::await_new_row(self)?;
+        if self.mode == Mode::Mixed {
+            neighbor::await_new_row(self)?;
+        }
         let jobs = self.db.topology.jobs();
         loop {
             let stops = self.operator.stops.len();
@@ -169,13 +193,8 @@ impl<'a> Scenario<'a> {
 
     fn compare(&mut self) -> Outcome {
         let db = &mut self.db;
-        let targets: &[Site] = if db.topology.kind == Kind::Chain {
-            &[Site::B, Site::C]
-        } else {
-            &[Site::B]
-        };
         for (table, model) in &mut db.models {
-            for target in targets {
+            for target in db.topology.targets() {
                 let comparison = Comparison {
                     topology: &db.topology,
                     sessions: &mut db.sessions,
