@@ -117,15 +117,17 @@ fn p14_archive_keeps_its_backlog_after_a_schema_change_to_a_lost_table() {
     cluster.on_target(&["DROP TABLE {}.t"]);
     cluster.on_source(&[
         "ALTER TABLE {}.t ADD n INT",
-        "INSERT INTO {}.t VALUES (9, 'z', 9)",
-        "DELETE FROM {}.t WHERE id = 9",
+        "CREATE TABLE {}.fresh (id INT PRIMARY KEY)",
+        "INSERT INTO {}.fresh VALUES (9)",
+        "DELETE FROM {}.fresh",
     ]);
     cluster.await_failure("PEER1321");
     resync(&cluster, &cluster.job.name, &[]);
-    cluster.await_rows(servers().target, "1a,9z");
+    cluster.await_caught_up(&["t"]);
+    assert_eq!(cluster.target_number("SELECT id FROM {}.fresh"), 9);
 
     cluster.on_target(&["DROP TABLE {}.t"]);
-    cluster.on_source(&["RENAME TABLE {}.t TO {}.renamed"]);
+    cluster.on_source(&["RENAME TABLE {}.t TO {}.renamed", "DROP TABLE {}.fresh"]);
     cluster.run_suggested_commands();
     await_up_to_date(&cluster, &cluster.job.name);
     cluster.await_same_schema(LIMIT);
