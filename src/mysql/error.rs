@@ -707,11 +707,11 @@ fn server_disposition(code: u16) -> Disposition {
         1021 | 1040 | 1114 | 1135 | 1203 | 1226 => Disposition::Unavailable,
         // 1047 Galera node not ready, 1053 shutting down, 3168 starting, 3032 offline mode, 3118 and 4151 account locked.
         1047 | 1053 | 3032 | 3118 | 3168 | 4151 => Disposition::Unavailable,
-        // 1290, 1792 and 1836 read-only, 3100 Group Replication rejects writes.
-        1290 | 1792 | 1836 | 3100 => Disposition::Unavailable,
-        // 1037 and 1041 out of memory, 1180 and 3101 failed commit, 1205 lock wait timeout, 1206 lock table full, 1213 deadlock,
+        // 1290, 1792 and 1836 read-only.
+        1290 | 1792 | 1836 => Disposition::Unavailable,
+        // 1037 and 1041 out of memory, 1180, 3100 and 3101 failed commit, 1205 lock wait timeout, 1206 lock table full, 1213 deadlock,
         // 1637 out of undo slots, 1969 and 3024 time limit.
-        1037 | 1041 | 1180 | 1205 | 1206 | 1213 | 1637 | 1969 | 3024 | 3101 => Disposition::Retry,
+        1037 | 1041 | 1180 | 1205 | 1206 | 1213 | 1637 | 1969 | 3024 | 3100 | 3101 => Disposition::Retry,
         code if CONNECTION_ENDS.contains(&code) => Disposition::Retry,
         // The server rejects this host, but may accept another peer's host.
         1129 | 1130 => Disposition::Replace,

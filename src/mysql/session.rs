@@ -197,7 +197,8 @@ impl Session {
 
     /// Asks the server which of these variables it has, and sets those that have another value.
     pub(super) async fn ensure_settings(&mut self, wanted: &[SessionSetting]) -> Result<(), Error> {
-        let names: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
+        let names = wanted.iter().map(|(name, _)| *name);
+        let names: Vec<&str> = names.filter(|name| self.flavor.has_variable(name)).collect();
         let changes = SettingChanges::new(wanted, &self.variables("SESSION", &names).await?);
         if !changes.required.is_empty() {
             self.set(&changes.required).await?;

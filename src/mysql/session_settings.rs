@@ -95,7 +95,7 @@ pub(super) const BASELINE: &[SessionSetting] = &[
     // See `NEED_PRIVILEGE`.
     ("binlog_format", "ROW"),
     ("default_collation_for_utf8mb4", "utf8mb4_0900_ai_ci"),
-    ("max_error_count", "1024"),
+    ("max_error_count", "64"),
     ("show_old_temporals", "OFF"),
 ];
 
@@ -120,6 +120,9 @@ const NEED_PRIVILEGE: [&str; 8] = [
     "sql_generate_invisible_primary_key",
     "sql_require_primary_key",
 ];
+
+/// Variables that keep a value above the baseline.
+const MINIMUMS: [&str; 2] = ["max_error_count", "sort_buffer_size"];
 
 /// The rest of the first statement. It lifts the time limit of statements, and turns off an optimization with which MySQL 8.0.33 can
 /// crash on a union of constants. MariaDB ignores comments for MySQL 5.7 and later.
@@ -200,7 +203,7 @@ impl SessionPurpose {
     }
 }
 
-/// Whether `peer` sets a session variable in every session that it could affect.
+/// Whether `peer` sets a session variable in the baseline, or for some purpose.
 pub fn is_set(variable: &str) -> bool {
     let purposes = <SessionPurpose as strum::VariantArray>::VARIANTS
         .iter()
@@ -243,7 +246,9 @@ impl SettingChanges {
     pub(super) fn new(wanted: &[SessionSetting], current: &BTreeMap<String, String>) -> Self {
         let mut changes = Self::default();
         for setting @ (name, value) in wanted {
-            if current.get(*name).is_none_or(|actual| actual == value) {
+            let Some(actual) = current.get(*name) else { continue };
+            let is_enough = MINIMUMS.contains(name) && actual.parse::<u64>().ok() > value.parse().ok();
+            if actual == value || is_enough {
                 continue;
             }
             if NEED_PRIVILEGE.contains(name) {
@@ -271,6 +276,6 @@ mod tests {
         let current = BTreeMap::from(current.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let changes = SettingChanges::new(BASELINE, &current);
         assert_eq!(changes.required, ["completion_type = 'NO_CHAIN'", "wait_timeout = 28800"]);
-        assert_eq!(changes.if_permitted, ["max_error_count = 1024"]);
+        assert_eq!(changes.if_permitted, ["max_error_count = 64"]);
     }
 }

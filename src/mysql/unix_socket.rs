@@ -7,19 +7,20 @@ use std::{fs, io};
 use nix::unistd::{User, geteuid};
 use tokio::net::UnixStream;
 
-/// In a directory such as /tmp, anyone can create the socket while the server is down. The listener must then run as root, as
+/// Below a directory such as /tmp, anyone can create the socket while the server is down. The listener must then run as root, as
 /// `mysql`, as this process's user or as the directory's owner.
 pub(super) async fn connect(path: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(path).await?;
     let listener = stream.peer_cred()?.uid();
     let is_mysql = || matches!(User::from_name("mysql"), Ok(Some(user)) if user.uid.as_raw() == listener);
     // The path may be a symbolic link that leads into or out of a public directory.
-    for path in [std::path::absolute(path)?, fs::canonicalize(path)?] {
-        let directory = fs::metadata(path.parent().unwrap_or(&path))?;
+    let paths = [std::path::absolute(path)?, fs::canonicalize(path)?];
+    for ancestor in paths.iter().flat_map(|path| path.ancestors().skip(1)) {
+        let directory = fs::metadata(ancestor)?;
         if !may_listen(listener, directory.uid(), directory.mode()) && !is_mysql() {
             return Err(io::Error::other(format!(
-                "user {listener} listens on the socket, but any user could have created it; move it to a directory that is not \
-                 world-writable"
+                "user {listener} listens on the socket, but any user could have created it; move it out of \
+                 world-writable directories"
             )));
         }
     }

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::transport::tcp::is_accepted_tunnel;
+
 /// Concurrent handshakes allowed without address validation. Estimated for a whole cluster starting at once.
 const UNPROVEN_MAX: usize = 32;
 /// Maximum concurrent handshakes from unknown addresses, such as new peers that join together. Each costs a signature and
@@ -51,6 +53,9 @@ struct Counts {
     by_machine: HashMap<IpAddr, usize>,
     members: usize,
     known: HashSet<SocketAddr>,
+    /// Machines from which a member has opened a TCP tunnel. Each tunnel has a new address, and strangers may share the machine, so
+    /// only `STRANGERS_MAX` is lifted for them.
+    known_machines: HashSet<IpAddr>,
 }
 
 /// A handshake in progress. Dropping it frees its slot.
@@ -79,7 +84,8 @@ impl Handshakes {
             let of_machine = counts.by_machine.get(&addr.ip()).copied().unwrap_or_default();
             // An unvalidated address may be spoofed, so it must not use up the quota of the machine that owns it.
             let is_full = is_proven && of_machine >= STRANGERS_OF_MACHINE_MAX;
-            if is_full || counts.strangers >= STRANGERS_MAX {
+            let is_known = is_proven && counts.known_machines.contains(&addr.ip());
+            if is_full || counts.strangers >= STRANGERS_MAX + if is_known { MEMBERS_MAX } else { 0 } {
                 return Admission::Drop;
             }
             counts.strangers += 1;
@@ -103,10 +109,15 @@ impl Handshakes {
 
 impl Counts {
     fn remember(&mut self, addr: SocketAddr) {
-        if self.known.len() >= KNOWN_MAX {
+        if self.known.len() + self.known_machines.len() >= KNOWN_MAX {
             self.known.clear();
+            self.known_machines.clear();
         }
-        self.known.insert(addr);
+        if is_accepted_tunnel(addr) {
+            self.known_machines.insert(addr.ip());
+        } else {
+            self.known.insert(addr);
+        }
     }
 }
 
@@ -178,6 +189,15 @@ mod tests {
             UNPROVEN_MAX,
             "its places are free again"
         );
+    }
+
+    #[test]
+    fn flood_cannot_starve_a_member_on_a_new_tunnel() {
+        let tunnel = |port| SocketAddr::from(std::net::SocketAddrV6::new(std::net::Ipv6Addr::LOCALHOST, port, 1, 0));
+        let handshakes = Handshakes::default();
+        handshakes.reached(tunnel(1));
+        let _flood = begin(&handshakes, 2000, true);
+        assert!(matches!(handshakes.admit(tunnel(2), true), Admission::Begin(_)));
     }
 
     #[test]

@@ -224,9 +224,9 @@ impl Topology {
         self.kind != Kind::Archive && !self.is_merged()
     }
 
-    /// Whether the sources' current rows determine the target's rows.
+    /// Whether the sources' current rows determine the target's rows, and no mask depends on the statements in between.
     pub fn is_mirror(&self) -> bool {
-        self.owns_all_rows() && !self.marks_deletes(Table::Items)
+        self.owns_all_rows() && !self.is_transformed
     }
 
     /// The job replicates the rows whose `v` is not a multiple of this number.

@@ -1,7 +1,7 @@
 //! A job resumes as soon as its server does.
 //!
 //! `OUTAGE_ROUNDS` (default 1) repeats each kind of outage, and `OUTAGE_SECONDS` (default 0) prolongs it. With `--no-capture`, the tests
-//! print how long each recovery took.
+//! print how long each recovery took. With several rounds, which need a quiet machine, each must take less than 10 s.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -104,6 +104,10 @@ fn assert_resumes_after(side: &Side, outages: &[Outage]) {
             until(&format!("a row arrives after {outage:?}"), Duration::from_secs(60), || {
                 (cluster.target_number("SELECT COUNT(*) FROM {}.t") == rows).then_some(())
             });
+            assert!(
+                setting("OUTAGE_ROUNDS", 1) == 1 || back_at.elapsed() < Duration::from_secs(10),
+                "slow after {outage:?}"
+            );
             println!(
                 "{outage:?} of the {}: a row arrived after {:.1?}",
                 side.name,

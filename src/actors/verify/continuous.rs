@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
 use crate::actors::verify::findings;
-use crate::actors::verify::runs::{Verifications, applied, begin, recopy_detector, spec_of};
+use crate::actors::verify::runs::{Verifications, applied, begin, compare_all, recopy_detector, spec_of};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::Redactable;
@@ -354,7 +354,7 @@ impl ContinuousVerifier {
             .map_err(|fault| Redactable::from(fault.to_string()))?;
         info!(job = %self.job, rows = estimate, rate, is_new, "full comparison started");
         let (sender, found) = watch::channel(report);
-        let mut comparing = std::pin::pin!(comparison::run(self.args(tables, copy, sender)));
+        let mut comparing = std::pin::pin!(compare_all(self.args(tables, copy, sender), &self.target, &self.job));
         let mut polls = interval(POLL_INTERVAL);
         let mut keeps = interval(SAVE_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -396,7 +396,10 @@ impl ContinuousVerifier {
     /// Stores and publishes the result of `state.pass`.
     async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
-        findings::record(&self.peer, &self.job, &state.pass).await;
+        // A pass without open findings counts as resolved, so they must be recorded first.
+        while !findings::record(&self.peer, &self.job, &state.pass).await {
+            sleep(RETRY_DELAY).await;
+        }
         let result = PassResult::new(&state.pass, self.peer.now_rfc3339(), self.peer.wall_ms());
         info!(
             job = %self.job,

@@ -15,8 +15,9 @@ pub(super) fn current(peer: &PeerHandle, job: &JobId) -> OpenFindings {
         .unwrap_or_default()
 }
 
-pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport) {
-    update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await;
+/// Returns false if the job table could not be written.
+pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport) -> bool {
+    update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await
 }
 
 /// Closes the findings that a finished resync has made obsolete.
@@ -35,12 +36,14 @@ pub(super) async fn has_copied(peer: &PeerHandle, job: &JobId, scope: &JobScope)
     Some(sink.has_copied(scope))
 }
 
-async fn update(peer: &PeerHandle, job: &JobId, change: impl FnOnce(&mut OpenFindings)) {
+async fn update(peer: &PeerHandle, job: &JobId, change: impl FnOnce(&mut OpenFindings)) -> bool {
     let _writing = peer.verifications().lock_findings().await;
     let Some(next) = current(peer, job).changed(change) else {
-        return;
+        return true;
     };
     if let Err(error) = peer.jobs().publish(&job.name, next.write(job.incarnation)).await {
         warn!(job = %job, %error, "cannot record the comparison result for status and alerts");
+        return false;
     }
+    true
 }

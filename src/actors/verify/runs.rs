@@ -490,7 +490,7 @@ async fn is_comparable(peer: &PeerHandle, job: &JobName, order: &VerifyRequest) 
 
 /// Compares the tables, and then lists the missing tables: those that the job selects on the source but has not created on the
 /// target.
-async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
+pub(super) async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
     let query_source = args.query_source.clone();
     let applied = args.applied.clone();
     let report = args.report.clone();
@@ -567,9 +567,9 @@ pub(super) async fn begin(
     let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
     let scope = spec.scope();
-    // A resync that is still running comes after this comparison.
-    let is_resyncing = findings::has_copied(peer, job, &scope).await == Some(false);
-    let resync_version = scope.resync_version().saturating_sub(is_resyncing.into());
+    // A table whose resync has begun but not ended is left out of the comparison.
+    let begun = target.scope(job).await.map_err(|error| error.fault())?;
+    let resync_version = begun.map_or(0, |scope| scope.resync_version());
     let resumed = before.filter(|before| !before.is_done && before.order == order);
     let results = tables.iter().map(|table| {
         let name = table.name.to_string();

@@ -58,7 +58,8 @@ pub(crate) fn is_skipped_after(code: ErrorCode, remedy: Option<&Remedy>, spec: &
         | ErrorCode::XaTooLarge => remedy != Some(&Remedy::Approve),
         _ => false,
     };
-    is_obstacle && is_replaceable(spec, tables)
+    // Only the statements in the backlog reveal where the values of a masked column have gone.
+    is_obstacle && !spec.scope().has_masks() && is_replaceable(spec, tables)
 }
 
 /// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count
@@ -70,7 +71,7 @@ fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
         && spec.selection.rules.iter().all(is_mirror)
         && tables
             .iter()
-            .all(|table| !table.keeps_history() && !table.keeps_deleted_rows())
+            .all(|table| !table.keeps_history() && !table.keeps_deleted_rows() && table.transforms().mask.is_empty())
 }
 
 #[cfg(test)]

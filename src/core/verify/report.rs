@@ -72,7 +72,7 @@ pub struct VerifyReport {
     pub started_at: String,
     /// When the verification ended, or when the last table's result was recorded. `None` if it has just started.
     pub seen_at: Option<String>,
-    /// The job version of the last resync request that the target had completed when the tables were read; 0 if there was none.
+    /// The job version of the last resync request that the target had begun when the tables were read; 0 if there was none.
     #[serde(skip_serializing_if = "is_default")]
     pub resync_version: u64,
     pub is_done: bool,

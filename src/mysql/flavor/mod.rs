@@ -110,7 +110,7 @@ impl Flavor {
             "binlog_expire_logs_seconds" => !self.is_mysql_5_7(),
             "binlog_expire_logs_auto_purge" => self.server.is_mysql_at_least(80_029),
             "explicit_defaults_for_timestamp" => !self.server.is_mariadb() || self.server.number >= 100_609,
-            "check_constraint_checks" => self.server.is_mariadb(),
+            "check_constraint_checks" | "old" => self.server.is_mariadb(),
             "transaction_isolation" => self.server.is_mysql_at_least(50_720) || self.server.is_mariadb_at_least(110_101),
             "tx_isolation" => !self.has_variable("transaction_isolation"),
             _ => true,

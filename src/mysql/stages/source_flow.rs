@@ -362,7 +362,9 @@ impl SourceStages<'_> {
     async fn start_or_restart(&self, session: &mut Session, progress: Progress) -> Result<Option<Start>, FlowError> {
         let next = progress.next_scope.clone().unwrap_or_else(|| Box::new(self.spec.scope()));
         let permission = match self.spec.scope().restart_permission(&next) {
-            RestartPermission::IfBroken if progress.skips_backlog => RestartPermission::Now,
+            RestartPermission::IfBroken if progress.skips_backlog && !self.spec.scope().has_masks() && !next.has_masks() => {
+                RestartPermission::Now
+            }
             permission => permission,
         };
         let known: Vec<TableName> = progress.tables.iter().map(|table| table.name.clone()).collect();

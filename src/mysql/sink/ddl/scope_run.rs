@@ -1,7 +1,7 @@
 //! Applies a change in the job's set of tables to the target (docs/algorithms/copy.md#scope).
 //!
-//! `target` drives this once everything before the change is committed. First the missing tables are created, which is harmless
-//! even if the owner then crashes. Then one fenced transaction commits the new scope, the definitions and what is to be copied.
+//! `target` drives this once everything before the change is committed. First the tables are created or altered, which the next
+//! owner can repeat. Then one fenced transaction commits the new scope, the definitions and what is to be copied.
 //! Rows are removed only after that. A table that must be emptied or recreated stays marked in the job's progress until that is
 //! done, so that the next owner can finish the work.
 
@@ -41,7 +41,7 @@ const TRUNCATE_INTERVAL: Duration = Duration::from_secs(10);
 const EMPTIED_ROWS: u64 = 20_000;
 /// Interval between heartbeats during a series of short queries. Other peers may take over the job after 3 s without a heartbeat.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The normal lock wait timeout of the session in seconds, as set by `apply_session`.
+/// The normal lock wait timeout of the session in seconds, as set by `SessionPurpose::WriteRows`.
 const LOCK_WAIT_S: u32 = 10;
 
 /// Sends the owner's heartbeats during work that consists of many short steps.
@@ -166,7 +166,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
 
 /// Drops the constraints that `table`, one of `tables`, has lost in the skipped part of the log, unless it is shared with other source
 /// tables. A rename may have given their names, which are unique in a schema, to another table. A table without a `successor` loses all
-/// of them, so that it does not block changes to its parents.
+/// that the job created, so that it does not block changes to its parents.
 async fn drop_former_constraints(
     table: &TableSchema,
     successor: Option<&TableSchema>,
@@ -192,9 +192,12 @@ async fn drop_former_constraints(
     registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
     let mut session = committer.owner().connect_for_schema_change().await?;
     let mut live = inspect::definition(&mut session, &table.name).await?.unwrap_or_default();
+    // After an online schema change, a key of the job may have another name on the target.
+    let is_own = |key: &_| table.definition.foreign_keys.iter().any(|own| own.is_equivalent(key));
     live.foreign_keys
-        .retain(|key| successor.is_none() || former.contains(&key.name));
+        .retain(|key| former.contains(&key.name) || (successor.is_none() && is_own(key)));
     live.checks.retain(|check| former.contains(&check.name));
+    info!(table = %table.name, constraints = ?former, "dropping constraints that the source table no longer has");
     let releasing = staging::release_constraints(&mut session, &table, &live);
     committer.with_heartbeats(releasing).await??;
     committer.owner().close_session(session).await

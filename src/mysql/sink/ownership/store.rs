@@ -13,6 +13,7 @@ use crate::core::apply::conflict::TargetInspection;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use crate::core::job::spec::MysqlSink;
 use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::mapping::staging_name;
@@ -87,6 +88,16 @@ impl Ownership {
         let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
         session.close().await;
         Ok((tables, copy))
+    }
+
+    /// Returns the scope that the target has adopted; `None` before the job's first commit.
+    pub(crate) async fn scope(&self, job: &JobId) -> Result<Option<JobScope>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(None);
+        };
+        let scope = progress_store::read_json(&mut session, &self.meta, job, "scope").await?;
+        session.close().await;
+        Ok(scope)
     }
 
     /// Returns the target tables that a job has shared, and for each whether one of its writers had `merge = true`.

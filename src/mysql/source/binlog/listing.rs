@@ -133,8 +133,9 @@ impl EventListing {
         }
         let start = self.next.offset;
         let deadline = Instant::now() + READ_TIMEOUT;
+        let mut events_max = PAGE_EVENTS;
         loop {
-            let events = match self.next_page(session).await {
+            let events = match self.read(session, events_max).await {
                 Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => return Ok(None),
                 events => events?,
             };
@@ -143,7 +144,8 @@ impl EventListing {
             }
             // The events of a compressed transaction may share one position, at which no later page can begin.
             if !self.is_at_end {
-                return Ok(None);
+                events_max *= 2;
+                continue;
             }
             if Instant::now() >= deadline {
                 return Err(Error::timed_out(
