@@ -17,6 +17,8 @@ use crate::mysql::session::Session;
 
 /// Events per result set. At about 100 bytes each, a page stays far below a megabyte.
 const PAGE_EVENTS: usize = 5_000;
+/// Maximum events in a page that holds one compressed transaction: about 2 GB of rows.
+const TRANSACTION_EVENTS_MAX: usize = 250_000;
 /// Size of the events' descriptions at which a page ends early. They include whole statements.
 const PAGE_BYTES: usize = 16 << 20;
 /// Timeout for reading a page, and for the wait for events that the server has written but does not show yet (an estimate).
@@ -144,6 +146,9 @@ impl EventListing {
             }
             // The events of a compressed transaction may share one position, at which no later page can begin.
             if !self.is_at_end {
+                if events.len() < events_max || events_max >= TRANSACTION_EVENTS_MAX {
+                    return Ok(None);
+                }
                 events_max *= 2;
                 continue;
             }
