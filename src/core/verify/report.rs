@@ -244,7 +244,7 @@ impl VerifyReport {
 
     /// Whether the comparison has gone through all rows of all tables of the job.
     pub(crate) fn is_full_pass(&self) -> bool {
-        self.is_done && self.order.tables.is_empty() && self.order.reads_all_rows()
+        self.is_done && !self.tables.is_empty() && self.order.tables.is_empty() && self.order.reads_all_rows()
     }
 
     /// Rows of the source that were read, in all tables.

@@ -135,22 +135,16 @@ impl EventListing {
         }
         let start = self.next.offset;
         let deadline = Instant::now() + READ_TIMEOUT;
-        let mut events_max = PAGE_EVENTS;
         loop {
-            let events = match self.read(session, events_max).await {
+            let events = match self.read_page(session).await {
                 Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => return Ok(None),
                 events => events?,
             };
             if self.next.offset > start || self.is_at_end && self.next.file != end.file {
                 return Ok(Some(events));
             }
-            // The events of a compressed transaction may share one position, at which no later page can begin.
             if !self.is_at_end {
-                if events.len() < events_max || events_max >= TRANSACTION_EVENTS_MAX {
-                    return Ok(None);
-                }
-                events_max *= 2;
-                continue;
+                return Ok(None);
             }
             if Instant::now() >= deadline {
                 return Err(Error::timed_out(
@@ -175,7 +169,23 @@ impl EventListing {
 
     /// Returns the next events of the current file.
     pub(crate) async fn next_page(&mut self, session: &mut Session) -> Result<Vec<LoggedEvent>, Error> {
-        self.read(session, PAGE_EVENTS).await
+        let start = self.next.offset;
+        let events = self.read_page(session).await?;
+        if self.next.offset == start && !self.is_at_end {
+            return Err(session.unexpected("a compressed transaction that is too large to list", "a smaller one"));
+        }
+        Ok(events)
+    }
+
+    /// The events of a compressed transaction may share one position, at which no later page can begin. The page then grows, and if it
+    /// still cannot hold the transaction, the cursor does not advance.
+    async fn read_page(&mut self, session: &mut Session) -> Result<Vec<LoggedEvent>, Error> {
+        let start = self.next.offset;
+        let events = self.read(session, PAGE_EVENTS).await?;
+        if self.next.offset > start || self.is_at_end {
+            return Ok(events);
+        }
+        self.read(session, TRANSACTION_EVENTS_MAX).await
     }
 
     async fn read(&mut self, session: &mut Session, events_max: usize) -> Result<Vec<LoggedEvent>, Error> {
