@@ -180,7 +180,7 @@ fn deferred_indexes_can_be_dropped_or_renamed_on_the_source() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn index_is_built_offline_when_online_ddl_is_unavailable() {
+fn indexes_are_built_online_despite_old_alter_table() {
     let cluster = copying(set_up("latecopy"), &["one"]);
     cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
     cluster.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
@@ -188,7 +188,7 @@ fn index_is_built_offline_when_online_ddl_is_unavailable() {
     cluster.await_state("streaming");
     cluster.on_target(&["SET GLOBAL old_alter_table = OFF"]);
     end(&cluster);
-    assert!(cluster.peers.any().log().contains("the indexes cannot be built online"));
+    assert!(!cluster.peers.any().log().contains("the indexes cannot be built online"));
 }
 
 #[test]

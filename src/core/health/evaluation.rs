@@ -274,6 +274,7 @@ fn comparison(job: &JobSummary<'_>) -> Option<ComparisonState> {
         _ if verdict == Some(Verdict::Different) => Some(ComparisonState::Differs),
         Some(verify) if verify.differences > 0 => Some(ComparisonState::Differs),
         _ if verdict == Some(Verdict::NotCompared) => Some(ComparisonState::Incomplete),
+        Some(verify) if verify.failed_tables > 0 => Some(ComparisonState::Incomplete),
         Some(verify) => verify.compared_at.is_none().then_some(ComparisonState::Pending),
         None => (job.spec.as_ref().is_none_or(|spec| spec.verify.is_some())).then_some(ComparisonState::Pending),
     }

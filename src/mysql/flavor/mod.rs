@@ -264,6 +264,11 @@ impl Flavor {
 
 /// Stored values.
 impl Flavor {
+    /// Whether an index may fail to find a malformed string or a TIMESTAMP after 2038.
+    pub(crate) fn rejects_legacy_values(self) -> bool {
+        !self.server.is_mariadb()
+    }
+
     /// Returns a source table's columns with the types in which this server stores their values.
     pub(crate) fn stored_columns(self, columns: &[Column]) -> Vec<Column> {
         let mut columns = columns.to_vec();

@@ -698,6 +698,10 @@ impl RowWriter<'_> {
             // The duplicate is in a functional unique key, which the clash condition cannot search.
             Attempt::Duplicate => {
                 for insert in self.sql.insert([&after].into_iter(), self.apply.limits())? {
+                    // REPLACE has no IGNORE.
+                    if insert.empty_enums > 0 {
+                        return Err(self.overwrite_failed());
+                    }
                     self.apply
                         .session()
                         .execute(insert.sql.replacen("INSERT", "REPLACE", 1))

@@ -154,7 +154,7 @@ impl ScanRequest {
             return Ok(None);
         }
         let mut lock = self.connect().await?;
-        lock.set(&["@asked = SYSDATE(6)"]).await?;
+        lock.execute("SET @asked = SYSDATE(6)").await?;
         let tables: Vec<String> = self.locked_tables.iter().map(quote::table).collect();
         let sql = format!(
             "LOCK TABLES {} READ; \
