@@ -241,7 +241,14 @@ impl OwnershipStore for Ownership {
         let mut session = self.pool.borrow().await?;
         // Do not check first whether the table exists. A table that is briefly hidden from the account would look missing,
         // and the owner would appear to have lost the fence.
-        match fence::read(&mut session, &self.meta, job).await {
+        let mut read = fence::read(&mut session, &self.meta, job).await;
+        if matches!(read, Err(Error::Lost { .. })) {
+            // An outage has ended the idle sessions. The pool now discards them, and a new one shows whether the server is back.
+            drop(session);
+            session = self.pool.borrow().await?;
+            read = fence::read(&mut session, &self.meta, job).await;
+        }
+        match read {
             Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
             // A missing column suggests another version of the meta schema. If so, `exists` fails with a clearer error.
             Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => self.meta.exists(&mut session).await.and(Err(error)),
