@@ -13,6 +13,8 @@ pub(super) type SessionSetting = (&'static str, &'static str);
 const UNLIMITED: &str = "18446744073709551615";
 /// No value is changed silently. Zero dates, dates such as `2020-02-31` and a 0 in an `AUTO_INCREMENT` column are stored as they are.
 const STRICT_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION";
+/// Every stored date can be written as a constant. Otherwise, `2020-02-31` would be NULL in a row filter, and an error in a key range.
+const READ_MODE: &str = "ALLOW_INVALID_DATES";
 
 /// The part of the baseline that is set first, because the answer to any query depends on it. Every server has these variables.
 const BEFORE_FIRST_QUERY: &[SessionSetting] = &[
@@ -153,11 +155,15 @@ pub enum SessionPurpose {
 impl SessionPurpose {
     pub(super) fn settings(self) -> &'static [SessionSetting] {
         match self {
-            Self::Source => &[("lock_wait_timeout", "1"), ("net_write_timeout", "1"), ("sql_mode", "")],
+            Self::Source => &[
+                ("lock_wait_timeout", "1"),
+                ("net_write_timeout", "1"),
+                ("sql_mode", READ_MODE),
+            ],
             Self::ReadRows => &[
                 ("character_set_results", "NULL"),
                 ("div_precision_increment", "4"),
-                ("sql_mode", ""),
+                ("sql_mode", READ_MODE),
             ],
             Self::WriteRows => &[
                 ("autocommit", "OFF"),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
+
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, servers};
 use crate::support::wait::until;
@@ -95,4 +97,48 @@ fn p1_invalid_enum_value_does_not_let_another_column_be_truncated() {
         status["failure"]["text"].as_str().unwrap().contains("column 'v'"),
         "{status:#}"
     );
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn p9_rows_with_unusual_keys_are_compared_and_resynchronized() {
+    servers::use_pair("mariadb-11", "8.4");
+    let cluster = TestCluster::builder("legacykeys").one_peer().build();
+    let widest_set = format!("SET({})", (0..64).map(|member| format!("'m{member}'")).join(", "));
+    let keys = [
+        ("late", "TIMESTAMP", "FROM_UNIXTIME(2150000000 + seq % 2)"),
+        ("high", "VARCHAR(5) CHARSET ascii", "UNHEX(HEX(140 + seq % 2))"),
+        ("invalid", "DATE", "CONCAT('2020-02-3', seq % 2)"),
+        ("zero", "DATETIME", "CONCAT('0000-00-0', seq % 2)"),
+        ("unlisted", "ENUM('a')", "seq % 2"),
+        ("members", &widest_set, "1 << 63 | seq % 2"),
+    ];
+    for (table, data_type, value) in keys {
+        cluster.on_source(&[
+            "SET sql_mode = 'ALLOW_INVALID_DATES'",
+            &format!("CREATE TABLE {{}}.{table} (k {data_type}, id INT, PRIMARY KEY (k, id))"),
+            &format!("INSERT INTO {{}}.{table} SELECT {value}, seq FROM {{}}.seq_1_to_1200"),
+        ]);
+    }
+    let tables = keys.map(|(table, ..)| table);
+    cluster.submit_tables(&tables);
+    cluster.await_state("streaming");
+    for table in tables {
+        cluster.on_source(&[
+            "SET sql_log_bin = 0",
+            &format!("DELETE FROM {{}}.{table} WHERE id IN (1, 700)"),
+        ]);
+        cluster.on_target(&[&format!("DELETE FROM {{}}.{table} WHERE id = 802")]);
+    }
+    let output = String::from_utf8(cluster.peers.any().cli(&["verify", &cluster.job.name]).stdout).unwrap();
+    assert_eq!(output.matches("only on the target").count(), 2 * tables.len(), "{output}");
+    assert_eq!(output.matches("missing on the target").count(), tables.len(), "{output}");
+
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_progress("the resync has ended", |status| status["caught_up"] == true);
+    for table in tables {
+        let sum = cluster.target_number(&format!("SELECT SUM(id) FROM {{}}.{table}"));
+        assert_eq!(sum, 1200 * 1201 / 2 - 701, "{table}");
+    }
+    cluster.job_command("verify");
 }

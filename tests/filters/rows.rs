@@ -141,7 +141,7 @@ const DATES: [&str; 6] = [
     "'1970-01-02'",
 ];
 /// Rows may have these too; a filter may not.
-const ZERO_DATES: [&str; 8] = [
+const ZERO_DATES: [&str; 9] = [
     "NULL",
     "'2024-02-29'",
     "'2024-02-29 12:30:00'",
@@ -150,6 +150,7 @@ const ZERO_DATES: [&str; 8] = [
     "'1970-01-02'",
     "'0000-00-00'",
     "'2024-00-10'",
+    "'2024-02-31'",
 ];
 const TIMES: [&str; 6] = [
     "'10:00:00'",
@@ -440,7 +441,8 @@ async fn table(source: Server, dice: &mut Generator, rows: usize) -> (TableSchem
     };
     let mut conn = source.conn().await;
     conn.query_drop(
-        "CREATE DATABASE oracle; SET SESSION sql_mode = '', time_zone = '+00:00' /*M! , check_constraint_checks = 0 */",
+        "CREATE DATABASE oracle; SET SESSION sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00' \
+         /*M! , check_constraint_checks = 0 */",
     )
     .await
     .unwrap();

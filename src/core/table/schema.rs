@@ -212,6 +212,18 @@ fn bare_word<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option
 }
 
 impl Column {
+    /// Whether MySQL stores this value only from a row event, and never finds it equal to a literal of the column's type. Older servers
+    /// accept such strings, and MariaDB accepts a TIMESTAMP after 2038.
+    pub(crate) fn is_legacy_value(&self, bytes: &[u8]) -> bool {
+        match (&self.kind, self.charset.as_deref()) {
+            (ColumnKind::Timestamp { .. }, _) => bytes.first().is_some_and(|high| *high > 0x7f),
+            (ColumnKind::Enum { .. } | ColumnKind::Set { .. } | ColumnKind::Json, _) => false,
+            (_, Some("ascii")) => !bytes.is_ascii(),
+            (_, Some("utf8mb3" | "utf8mb4")) => std::str::from_utf8(bytes).is_err(),
+            _ => false,
+        }
+    }
+
     /// Returns the columns of a table. MariaDB stores and logs a VECTOR as a VARBINARY.
     pub fn all(table: &TableDefinition) -> Vec<Self> {
         let column = |column: &ColumnDefinition| match column.data_type {

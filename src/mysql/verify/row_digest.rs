@@ -379,16 +379,11 @@ impl RowDigester {
         let is_list = !keys.is_empty() && key.columns.len() == 1 && key.columns.iter().all(is_integer);
         let mut conditions = Vec::with_capacity(keys.len());
         for values in keys {
-            let literals = key_range::literals(&self.table, key, values)?;
             if is_list {
-                conditions.extend(literals);
-                continue;
+                conditions.extend(key_range::literals(&self.table, key, values)?);
+            } else {
+                conditions.push(key_range::equalities(&self.table, key, values, 0..names.len())?);
             }
-            let equal = names
-                .iter()
-                .zip(literals)
-                .map(|(name, literal)| format!("{name} = {literal}"));
-            conditions.push(format!("({})", equal.collect::<Vec<_>>().join(" AND ")));
         }
         if conditions.is_empty() {
             return Ok("FALSE".into());

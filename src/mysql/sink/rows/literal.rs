@@ -80,7 +80,7 @@ pub(super) fn push_exact_match(
             push_hex(sql, stored_text::of(bytes)?.as_bytes());
         }
         ColumnKind::Json => json_literal::push_exact_match(sql, quoted_name, bytes, flavor)?,
-        ColumnKind::Timestamp { fsp } if is_legacy_value(column, bytes) => {
+        ColumnKind::Timestamp { fsp } if column.is_legacy_value(bytes) => {
             let _ = write!(sql, "CAST({quoted_name} AS DATETIME({fsp})) <=> ");
             push(sql, column, raw)?;
         }
@@ -94,18 +94,6 @@ pub(super) fn push_exact_match(
         }
     }
     Ok(())
-}
-
-/// Whether MySQL stores this value only from a row event, and never finds it equal to a literal of the column's type. Older servers
-/// accept such strings, and MariaDB accepts a TIMESTAMP after 2038.
-pub(super) fn is_legacy_value(column: &Column, bytes: &[u8]) -> bool {
-    match (&column.kind, column.charset.as_deref()) {
-        (ColumnKind::Timestamp { .. }, _) => bytes.first().is_some_and(|high| *high > 0x7f),
-        (ColumnKind::Enum { .. } | ColumnKind::Set { .. } | ColumnKind::Json, _) => false,
-        (_, Some("ascii")) => !bytes.is_ascii(),
-        (_, Some("utf8mb3" | "utf8mb4")) => std::str::from_utf8(bytes).is_err(),
-        _ => false,
-    }
 }
 
 /// Returns whether the value is -0, which equals 0 but is not identical to it; `None` if it is not a floating-point zero.

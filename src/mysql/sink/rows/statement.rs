@@ -525,7 +525,7 @@ impl TableSql {
         let mut sql = String::from("(");
         self.write_columns(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
             let column = &self.table.schema.columns[at];
-            if self.flavor.rejects_legacy_values() && raw.is_some_and(|raw| literal::is_legacy_value(column, raw)) {
+            if self.flavor.rejects_legacy_values() && raw.is_some_and(|raw| column.is_legacy_value(raw)) {
                 return self.push_exact_match(sql, at, raw);
             }
             sql.push_str(&literal::comparand(&column.kind, &self.quoted[at]));

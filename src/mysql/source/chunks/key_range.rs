@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use itertools::Itertools;
+use itertools::{Itertools, izip};
 
 use crate::core::row::change::Key;
 use crate::core::table::schema::{ColumnKind, RowKey, TableSchema};
@@ -15,6 +15,13 @@ use crate::mysql::source::chunks::key_literal::literal;
 
 /// Maximum number of values that are listed for an ENUM or SET column. A longer list could exceed the memory of the range optimizer.
 const LISTED_MAX: u64 = 4096;
+
+/// The value of one key column.
+struct KeyValueSql {
+    literal: String,
+    /// The condition that the column has this value.
+    equality: String,
+}
 
 /// A key column in a range.
 struct RangeColumn<'a> {
@@ -118,9 +125,24 @@ pub(crate) fn search_conditions(
 
 /// Returns the condition that the key's columns at the positions `part` have these values.
 pub(crate) fn equalities(table: &TableSchema, key: &RowKey, values: &Key, part: Range<usize>) -> Result<String, Error> {
-    let pairs = comparands(table, key).into_iter().zip(literals(table, key, values)?);
-    let equal = pairs.map(|(column, value)| format!("{column} = {value}"));
-    Ok(equal.take(part.end).skip(part.start).join(" AND "))
+    Ok(key_values(table, key, values)?[part]
+        .iter()
+        .map(|value| &value.equality)
+        .join(" AND "))
+}
+
+fn key_values(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<KeyValueSql>, Error> {
+    let parts = izip!(comparands(table, key), literals(table, key, values)?, &key.columns, &values.0);
+    let parts = parts.map(|(name, literal, at, bytes)| {
+        // MySQL compares a legacy value correctly, but takes an equality with one for impossible.
+        let equality = if table.columns[*at].is_legacy_value(bytes) {
+            format!("{name} >= {literal} AND {name} <= {literal}")
+        } else {
+            format!("{name} = {literal}")
+        };
+        KeyValueSql { literal, equality }
+    });
+    Ok(parts.collect())
 }
 
 /// Splits the positions of the key's columns into runs that the index sorts in one direction.
@@ -160,12 +182,12 @@ fn range(
     is_search: bool,
 ) -> Result<String, Error> {
     let names = comparands(table, key);
-    let lows = low.map(|low| literals(table, key, low)).transpose()?;
-    let highs = high.map(|high| literals(table, key, high)).transpose()?;
+    let lows = low.map(|low| key_values(table, key, low)).transpose()?;
+    let highs = high.map(|high| key_values(table, key, high)).transpose()?;
     let column = |at: usize| {
         let defined = greatest_defined(&table.columns[key.columns[at]].kind);
         // The bounds limit only the first column in which they differ.
-        let limit = |values: &Option<Vec<String>>| values.as_ref().filter(|_| at == shared)?[at].parse().ok();
+        let limit = |values: &Option<Vec<KeyValueSql>>| values.as_ref().filter(|_| at == shared)?[at].literal.parse().ok();
         RangeColumn {
             name: &names[at],
             least: defined.map(|_| limit(&lows).unwrap_or(0)),
@@ -188,17 +210,17 @@ fn range(
 
 /// Expands a lexicographic comparison into AND and OR terms. `last` is the operator for the last column, and `inner` is the
 /// operator for all earlier columns.
-fn bound(columns: &[RangeColumn<'_>], values: &[String], inner: &str, last: &str) -> String {
+fn bound(columns: &[RangeColumn<'_>], values: &[KeyValueSql], inner: &str, last: &str) -> String {
     let pairs = columns.iter().zip(values).rev();
     let mut sql = String::new();
-    for (column, value) in pairs {
+    for (column, KeyValueSql { literal, equality }) in pairs {
         sql = if sql.is_empty() {
-            column.compare(last, value)
+            column.compare(last, literal)
         } else {
             // The first term is logically redundant, but lets the optimizer use a single index range.
-            let within = column.compare(&format!("{inner}="), value);
-            let beyond = column.compare(inner, value);
-            format!("({within} AND ({beyond} OR ({} = {value} AND {sql})))", column.name)
+            let within = column.compare(&format!("{inner}="), literal);
+            let beyond = column.compare(inner, literal);
+            format!("({within} AND ({beyond} OR ({equality} AND {sql})))")
         };
     }
     sql
