@@ -112,6 +112,23 @@ fn p1_archive_skips_its_backlog_only_after_reporting_the_obstacle() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p13_job_with_a_mask_skips_its_backlog_only_after_reporting_the_obstacle() {
+    let cluster = start(
+        TestCluster::builder("backlogmask").private_source(&[]),
+        "mask = { v = { value = \"x\" } }\n",
+    );
+    cluster.on_target(&["INSERT INTO {}.t VALUES (2, 't')"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 's')"]);
+    cluster.await_state("paused");
+    cluster.on_source(STATEMENT_FORMAT);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_failure("PEER1318");
+    cluster.run_suggested_commands();
+    cluster.await_rows(servers().target, "1x,2x,5x");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p14_archive_keeps_its_backlog_after_a_schema_change_to_a_lost_table() {
     let cluster = start(TestCluster::builder("backloglost"), ARCHIVE);
     cluster.on_target(&["DROP TABLE {}.t"]);

@@ -368,6 +368,7 @@ fn p13_update_that_anticipates_a_schema_change_does_not_unmask_the_backlog() {
 fn p13_changes_that_the_job_has_not_seen_do_not_unmask_a_column() {
     for statement in [
         "RENAME TABLE {}.t TO {}.t2",
+        "ALTER TABLE {}.t CHANGE e mail VARCHAR(20), RENAME TO {}.t2",
         "ALTER TABLE {}.t CHANGE e e_old VARCHAR(20), ADD e VARCHAR(20) AFTER n",
         "ALTER TABLE {}.t CHANGE e n VARCHAR(20), CHANGE n e VARCHAR(20)",
     ] {

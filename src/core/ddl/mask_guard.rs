@@ -91,13 +91,25 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
 /// Same as `check_ddl`.
 pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Fault> {
     let after = change.scope.selector();
+    let is_lost = |known: &&TableSchema| !known.transforms().mask.is_empty() && change.abandons(&known.name);
+    let lost: Vec<&TableSchema> = tables.iter().filter(is_lost).collect();
     for new in change.copied.iter().map(|by| &by.table) {
         let [old_rule, new_rule] = [before, &after].map(|selector| {
             let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
             rule.map(|rule| (rule.columns, rule.transforms.mask))
         });
-        match tables.iter().find(|known| known.name == new.name) {
-            _ if old_rule != new_rule => {}
+        if old_rule != new_rule {
+            continue;
+        }
+        let known = tables.iter().find(|known| known.name == new.name);
+        // The skipped statements may have given a masked table, and each of its columns, any other name.
+        let is_familiar = |column: &Column| known.is_some_and(|known| known.definition.column(&column.name).is_some());
+        if !lost.is_empty() && !is_named(new, &after) && !clear_columns(new).all(is_familiar) {
+            for masked in &lost {
+                check_replaced(masked, new).map_err(require_rule)?;
+            }
+        }
+        match known {
             // The change may end the table's former masks.
             Some(known) => check_replaced(with_map(known.clone(), &after, &[]).as_ref().unwrap_or(known), new)?,
             None => check_new(new, tables, &after)?,
@@ -214,21 +226,28 @@ fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Fault
 /// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
 /// a rule names it.
 fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
-    let rule = wanted.choice(&new.name).and_then(|chosen| chosen.rule);
-    if rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_)))) {
+    if is_named(new, wanted) {
         return Ok(());
     }
     let is_similar = |known: &&TableSchema| (known.transforms().mask.keys()).all(|name| new.definition.column(name).is_some());
     let masked = tables.iter().filter(|known| !known.transforms().mask.is_empty());
-    masked.filter(is_similar).try_for_each(|known| {
-        check_remapped(known, new).map_err(|fault| Fault {
-            fix: format!(
-                "exclude the table, or add a [[tables]] entry that names it, with or without masks; then {APPLY_UPDATE}"
-            )
+    masked
+        .filter(is_similar)
+        .try_for_each(|known| check_remapped(known, new).map_err(require_rule))
+}
+
+/// Whether the table's rule has its exact name, so that an operator has decided what is sent.
+fn is_named(table: &TableSchema, wanted: &TableSelector) -> bool {
+    let rule = wanted.choice(&table.name).and_then(|chosen| chosen.rule);
+    rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_))))
+}
+
+fn require_rule(fault: Fault) -> Fault {
+    Fault {
+        fix: format!("exclude the table, or add a [[tables]] entry that names it, with or without masks; then {APPLY_UPDATE}")
             .into(),
-            ..fault
-        })
-    })
+        ..fault
+    }
 }
 
 fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
