@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
+use crate::support::{accounts, servers};
 
 /// Runs `peer verify`, and returns its exit code and its answer.
 fn verify(cluster: &TestCluster) -> (Option<i32>, Value) {
@@ -29,11 +30,66 @@ fn p9_dropped_table_is_different_until_it_is_resynchronized() {
     assert_eq!(answer["table_verdicts"][cluster.expand("{}.u")], "equal");
 
     assert_eq!(resync(&cluster, "{}.u")["comparison"], "differs");
-    assert_eq!(resync(&cluster, "{}.t")["comparison"], Value::Null);
+    resync(&cluster, "{}.t");
+    cluster.await_status("the difference is cleared", |status| status["comparison"].is_null());
 
     cluster.on_target(&["INSERT INTO {}.t VALUES (1, 'after the resync')"]);
     assert_eq!(verify(&cluster).0, Some(1));
     assert_eq!(cluster.status()["comparison"], "differs");
+    assert_eq!(resync(&cluster, "{}.t")["comparison"], Value::Null);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_definition_that_a_resync_leaves_stays_different() {
+    let columns = "id INT PRIMARY KEY, v TEXT, CONSTRAINT positive CHECK (id > 0)";
+    let cluster = TestCluster::builder("unchecked")
+        .tables(&["t"])
+        .columns(columns)
+        .one_peer()
+        .start();
+    cluster.on_target(&["ALTER TABLE {}.t DROP CONSTRAINT positive"]);
+    assert_eq!(verify(&cluster).0, Some(1));
+    assert_eq!(resync(&cluster, "{}.t")["comparison"], "differs");
+    cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT positive CHECK (id > 0)"]);
+    assert_eq!(verify(&cluster).0, Some(0));
+    assert_eq!(cluster.status()["comparison"], Value::Null);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_table_that_may_not_be_read_is_reported_in_status() {
+    servers::use_pair("8.0", "8.4");
+    let cluster = TestCluster::builder("unreadable").tables(&["t"]).one_peer().start();
+    let schema = format!(
+        "SELECT MIN(Db) FROM mysql.db WHERE User = '{}' AND '{{}}' LIKE Db",
+        accounts::TARGET
+    );
+    let schema = cluster.text(&servers::servers().target, &schema);
+    cluster.on_target(&[&format!("REVOKE SELECT ON `{schema}`.* FROM {}", accounts::TARGET)]);
+    let (code, answer) = verify(&cluster);
+    assert_eq!((code, answer["verdict"].as_str()), (Some(1), Some("not_compared")));
+    assert_eq!(cluster.status()["comparison"], "incomplete");
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn dry_run_of_a_paused_job_compares_a_table_that_the_stream_created() {
+    servers::use_pair("mariadb-11", "8.4");
+    let mut cluster = TestCluster::builder("widths").one_peer().build();
+    cluster.on_source(&["CREATE TABLE {}.copied (id INT PRIMARY KEY)"]);
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
+    cluster.start_job();
+    cluster.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
+        "INSERT INTO {}.t VALUES (1, 'a')",
+    ]);
+    cluster.await_caught_up(&["t"]);
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (99, 'surplus')"]);
+    let output = String::from_utf8(cluster.peers.any().cli(&["resync", &cluster.job.name, "--dry-run"]).stdout).unwrap();
+    assert!(output.contains("id=99"), "{output}");
 }
 
 #[test]

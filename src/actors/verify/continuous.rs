@@ -18,8 +18,8 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::actors::verify::findings;
-use crate::actors::verify::runs::{Verifications, applied, begin, compare_all, recopy_detector, spec_of};
+use crate::actors::verify::runs::{begin, compare_all, spec_of, streaming_args};
+use crate::actors::verify::{after_resync, findings};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::Redactable;
@@ -58,6 +58,7 @@ const DIFFERING_MAX: usize = 10_000;
 /// jobs of this peer, it also closes the findings of tables that have been resynchronized.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut running: HashMap<JobId, (u64, AbortOnDropHandle<()>)> = HashMap::new();
+    let mut closing: HashMap<JobId, AbortOnDropHandle<()>> = HashMap::new();
     let mut polls = ticker(POLL_INTERVAL);
     loop {
         tokio::select! {
@@ -65,8 +66,15 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             _ = polls.tick() => {}
         }
         let jobs = peer.me().verify_feeds().jobs();
-        for job in &jobs {
-            findings::close_resynchronized(&peer, job).await;
+        closing.retain(|job, task| jobs.contains(job) && !task.is_finished());
+        for job in jobs.iter().filter(|job| findings::current(&peer, job).verdict().is_some()) {
+            closing.entry(job.clone()).or_insert_with(|| {
+                spawn_for_job(
+                    "continuous-verification",
+                    job.name.clone(),
+                    after_resync::close_findings(peer.clone(), job.clone()),
+                )
+            });
         }
         let wanted: BTreeMap<JobId, u64> = jobs
             .into_iter()
@@ -158,18 +166,7 @@ impl ContinuousVerifier {
     }
 
     fn args(&self, tables: Vec<Arc<TableSchema>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
-        let verifications: &Verifications = self.peer.verifications();
-        VerifyArgs {
-            tables,
-            target: self.spec.sink.endpoint().clone(),
-            digesters: verifications.digesters(),
-            query_source: verifications.query_source(&self.peer, &self.spec),
-            applied: applied(&self.peer, &self.job),
-            is_copied_again: recopy_detector(&self.target, &self.job, copy),
-            await_copy: None,
-            small_tables: Vec::new(),
-            report,
-        }
+        streaming_args(&self.peer, &self.job, &self.spec, &self.target, tables, copy, report)
     }
 
     /// Loads the tables that can currently be compared.

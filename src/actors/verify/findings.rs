@@ -20,23 +20,14 @@ pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport
     update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await
 }
 
-/// Closes the findings that a finished resync has made obsolete.
-pub(super) async fn close_resynchronized(peer: &PeerHandle, job: &JobId) {
-    if current(peer, job).verdict().is_some()
-        && let Some(scope) = peer.record(&job.name).and_then(|record| Some(record.job_spec()?.scope()))
-        && has_copied(peer, job, &scope).await == Some(true)
-    {
-        update(peer, job, |findings| findings.close_resynchronized(&scope)).await;
-    }
-}
-
 /// Whether the job's sink has completed all copies and resyncs of `scope`; `None` if it does not run on this peer.
 pub(super) async fn has_copied(peer: &PeerHandle, job: &JobId, scope: &JobScope) -> Option<bool> {
     let sink = peer.reports().ask(&job.name, peer.node()).await?.sink?;
     Some(sink.has_copied(scope))
 }
 
-async fn update(peer: &PeerHandle, job: &JobId, change: impl FnOnce(&mut OpenFindings)) -> bool {
+/// Returns false if the job table could not be written.
+pub(super) async fn update(peer: &PeerHandle, job: &JobId, change: impl FnOnce(&mut OpenFindings)) -> bool {
     let _writing = peer.verifications().lock_findings().await;
     let Some(next) = current(peer, job).changed(change) else {
         return true;

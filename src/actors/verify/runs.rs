@@ -742,6 +742,29 @@ fn interrupted(mut report: VerifyReport) -> VerifyReport {
     report
 }
 
+/// Returns the arguments for comparing tables of a job that streams on this peer.
+pub(super) fn streaming_args(
+    peer: &PeerHandle,
+    job: &JobId,
+    spec: &JobSpec,
+    target: &Ownership,
+    tables: Vec<Arc<TableSchema>>,
+    copy: Vec<CopyRow>,
+    report: watch::Sender<VerifyReport>,
+) -> VerifyArgs {
+    VerifyArgs {
+        tables,
+        target: spec.sink.endpoint().clone(),
+        digesters: peer.verifications().digesters(),
+        query_source: peer.verifications().query_source(peer, spec),
+        applied: applied(peer, job),
+        is_copied_again: recopy_detector(target, job, copy),
+        await_copy: None,
+        small_tables: Vec::new(),
+        report,
+    }
+}
+
 pub(crate) fn applied(peer: &PeerHandle, job: &JobId) -> GetApplied {
     let feeds = peer.me().verify_feeds().clone();
     let job = job.clone();

@@ -29,6 +29,9 @@ struct TableFinding {
     found_at: String,
     /// `VerifyReport::resync_version`.
     resync_version: u64,
+    /// A resync makes the rows equal, but leaves some differences of the definition, such as a constraint that the target has dropped.
+    #[serde(default)]
+    is_definition_different: bool,
 }
 
 impl OpenFindings {
@@ -57,15 +60,32 @@ impl OpenFindings {
             let name = if has_room { &table.source } else { ALL_TABLES };
             let finding = self.tables.entry(name.to_owned()).or_default();
             finding.verdict = finding.verdict.max(verdict);
+            finding.is_definition_different |= !table.definition_differences.is_empty();
             finding.found_at = now.to_owned();
             finding.resync_version = finding.resync_version.max(report.resync_version);
         }
     }
 
-    /// Closes the findings of tables that were resynchronized since. The target must have completed all requests of `scope`.
+    /// Closes the findings about rows that were resynchronized since. The target must have completed all requests of `scope`.
     pub(crate) fn close_resynchronized(&mut self, scope: &JobScope) {
         self.tables
+            .retain(|name, finding| finding.is_definition_different || !scope.has_resync_after(name, finding.resync_version));
+    }
+
+    /// Returns the tables that were resynchronized since their findings, as `schema.table` or `ALL_TABLES`.
+    pub(crate) fn resynchronized(&self, scope: &JobScope) -> Vec<String> {
+        let findings = self
+            .tables
+            .iter()
+            .filter(|(name, finding)| scope.has_resync_after(name, finding.resync_version));
+        findings.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Replaces the findings of the `resynchronized` tables with those of `report`, which has compared their definitions again.
+    pub(crate) fn replace_resynchronized(&mut self, scope: &JobScope, report: &VerifyReport, now: &str) {
+        self.tables
             .retain(|name, finding| !scope.has_resync_after(name, finding.resync_version));
+        self.record(report, now);
     }
 
     /// Returns the next version of the register; `None` if `change` changes nothing.

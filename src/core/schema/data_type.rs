@@ -265,7 +265,7 @@ impl DataType {
     }
 
     /// Returns the type without a display width that has no effect.
-    pub(super) fn without_width(&self) -> Self {
+    pub(crate) fn without_width(&self) -> Self {
         match *self {
             Self::Int { bytes, sign, .. } if sign != Sign::ZeroFill => Self::Int {
                 bytes,

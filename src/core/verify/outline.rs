@@ -136,7 +136,7 @@ pub(crate) fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> V
     let describe = |old: &ColumnDefinition| {
         let change = match now.column(&old.name) {
             None => "dropped",
-            Some(new) if new.data_type != old.data_type => "changed the type of",
+            Some(new) if new.data_type.without_width() != old.data_type.without_width() => "changed the type of",
             Some(_) => return None,
         };
         Some(format!(

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::Key;
@@ -206,7 +207,7 @@ async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
             };
         }),
         // The other tables can still be compared.
-        Err(error) if error.disposition() == Disposition::Fatal => {
+        Err(error) if error.disposition() == Disposition::Fatal || error.code() == ErrorCode::MissingPrivilege => {
             let failure = match error.database_error().and_then(Error::server_code) {
                 Some(code) if DEFINITION_GONE.contains(&code) => {
                     redactable!(

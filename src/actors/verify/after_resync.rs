@@ -1,0 +1,74 @@
+//! Closes the findings that a finished resync has made obsolete.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::verify::findings;
+use crate::actors::verify::runs::{begin, streaming_args};
+use crate::core::ids::JobId;
+use crate::core::job::spec::{JobSpec, Task};
+use crate::core::redactable::Redactable;
+use crate::core::scope::job_scope::ALL_TABLES;
+use crate::core::verify::report::{VerifyReport, VerifyRequest};
+use crate::mysql::credentials;
+use crate::mysql::sink::ownership::store::Ownership;
+use crate::mysql::verify::comparison;
+
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// Does nothing until the job's sink on this peer has finished its resyncs. After a failure, it returns when another attempt is due.
+pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
+    let Some(spec) = peer.record(&job.name).and_then(|record| record.job_spec()) else {
+        return;
+    };
+    let scope = spec.scope();
+    if findings::has_copied(&peer, &job, &scope).await != Some(true) {
+        return;
+    }
+    findings::update(&peer, &job, |open| open.close_resynchronized(&scope)).await;
+    let remaining = findings::current(&peer, &job).resynchronized(&scope);
+    if remaining.is_empty() {
+        return;
+    }
+    match compare_definitions(&peer, &job, &spec, &remaining).await {
+        // Another resync has begun.
+        Ok(report) if report.tables.iter().any(|table| table.left_out.is_some()) => {}
+        Ok(report) => {
+            findings::update(&peer, &job, |open| {
+                open.replace_resynchronized(&scope, &report, &peer.now_rfc3339())
+            })
+            .await;
+        }
+        Err(reason) => {
+            warn!(job = %job, %reason, "cannot compare the definitions of the resynchronized tables");
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+async fn compare_definitions(
+    peer: &PeerHandle,
+    job: &JobId,
+    spec: &JobSpec,
+    names: &[String],
+) -> Result<VerifyReport, Redactable> {
+    credentials::permit(spec, Task::Sink).map_err(|error| error.message())?;
+    let target = Ownership::new(spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?);
+    let (mut tables, copy) = target.tables(job).await.map_err(|error| error.message())?;
+    tables.retain(|table| names.iter().any(|name| name == ALL_TABLES || *name == table.name.to_string()));
+    let request = VerifyRequest {
+        definitions_only: true,
+        ..VerifyRequest::default()
+    };
+    let (tables, report) = begin(peer, job, spec, tables, &copy, request, None)
+        .await
+        .map_err(|fault| fault.to_string())?;
+    let (sender, report) = watch::channel(report);
+    let args = streaming_args(peer, job, spec, &target, tables, copy, sender);
+    comparison::run(args).await.map_err(|error| error.message())?;
+    Ok(report.borrow().clone())
+}
