@@ -199,7 +199,11 @@ impl Session {
     pub(super) async fn ensure_settings(&mut self, wanted: &[SessionSetting]) -> Result<(), Error> {
         let names = wanted.iter().map(|(name, _)| *name);
         let names: Vec<&str> = names.filter(|name| self.flavor.has_variable(name)).collect();
-        let changes = SettingChanges::new(wanted, &self.variables("SESSION", &names).await?);
+        let current = self.variables("SESSION", &names).await?;
+        if current.is_empty() {
+            return Err(self.unexpected("no row", "the session's variables"));
+        }
+        let changes = SettingChanges::new(wanted, &current);
         if !changes.required.is_empty() {
             self.set(&changes.required).await?;
         }

@@ -24,6 +24,7 @@ const BEFORE_FIRST_QUERY: &[SessionSetting] = &[
     ("collation_connection", "utf8mb4_general_ci"),
     ("max_join_size", UNLIMITED),
     ("sql_big_selects", "ON"),
+    ("sql_buffer_result", "OFF"),
     ("sql_mode", STRICT_MODE),
     ("sql_select_limit", UNLIMITED),
 ];
@@ -62,12 +63,13 @@ pub(super) const BASELINE: &[SessionSetting] = &[
     ("time_zone", "+00:00"),
     ("use_secondary_engine", "OFF"),
     ("wsrep_dirty_reads", "OFF"),
-    // Execution. A statement with thousands of keys must still use the index.
+    // Execution. A statement with thousands of keys must still use the index, and a query of information_schema must not take minutes.
     ("big_tables", "OFF"),
     ("in_predicate_conversion_threshold", "1000"),
+    ("join_buffer_size", "262144"),
+    ("optimizer_search_depth", "62"),
     ("range_optimizer_max_mem_size", "0"),
     ("sort_buffer_size", "2097152"),
-    ("sql_buffer_result", "OFF"),
     // Writes
     ("check_constraint_checks", "ON"),
     ("foreign_key_checks", "ON"),
@@ -124,12 +126,13 @@ const NEED_PRIVILEGE: [&str; 8] = [
 ];
 
 /// Variables that keep a value above the baseline.
-const MINIMUMS: [&str; 2] = ["max_error_count", "sort_buffer_size"];
+const MINIMUMS: [&str; 3] = ["join_buffer_size", "max_error_count", "sort_buffer_size"];
 
-/// The rest of the first statement. It lifts the time limit of statements, and turns off an optimization with which MySQL 8.0.33 can
-/// crash on a union of constants. MariaDB ignores comments for MySQL 5.7 and later.
+/// The rest of the first statement. It lifts the time limit of statements, turns on the optimizations that the views of
+/// information_schema need, and turns off one with which MySQL 8.0.33 can crash on a union of constants. MariaDB ignores comments for
+/// MySQL 5.7 and later.
 const BY_VERSION: &str = "/*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */ \
-    /*!80022 , optimizer_switch = 'derived_condition_pushdown=off' */";
+    , optimizer_switch = 'derived_merge=on,semijoin=on' /*!80022 ',derived_condition_pushdown=off' */";
 
 /// A kind of session that departs from the baseline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]

@@ -23,6 +23,13 @@ async fn every_session_variable_is_set_or_known_to_be_harmless() {
         let mut session = Session::connect(&database(server)).await.unwrap();
         let variables: Vec<(String, String)> = session.rows("SHOW SESSION VARIABLES").await.unwrap();
         assert!(variables.len() > 400, "{series}: {variables:?}");
+        let value = |name: &str| &variables.iter().find(|(own, _)| own == name).unwrap().1;
+        assert_eq!(value("completion_type"), "NO_CHAIN", "{series}");
+        assert!(value("optimizer_switch").contains("derived_merge=on"), "{series}");
+        assert!(
+            !value("optimizer_switch").contains("derived_condition_pushdown=on"),
+            "{series}"
+        );
         for (name, _) in variables {
             if session_settings::is_set(&name) != harmless.contains(&name.as_str()) {
                 continue;
