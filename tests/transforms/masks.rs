@@ -369,6 +369,7 @@ fn p13_changes_that_the_job_has_not_seen_do_not_unmask_a_column() {
     for statement in [
         "RENAME TABLE {}.t TO {}.t2",
         "ALTER TABLE {}.t CHANGE e mail VARCHAR(20), RENAME TO {}.t2",
+        "CREATE TABLE {}.u LIKE {}.t; ALTER TABLE {}.t CHANGE e mail VARCHAR(20), RENAME TO {}.t2; RENAME TABLE {}.u TO {}.t",
         "ALTER TABLE {}.t CHANGE e e_old VARCHAR(20), ADD e VARCHAR(20) AFTER n",
         "ALTER TABLE {}.t CHANGE e n VARCHAR(20), CHANGE n e VARCHAR(20)",
     ] {
@@ -383,6 +384,27 @@ fn p13_changes_that_the_job_has_not_seen_do_not_unmask_a_column() {
         cluster.await_failure("PEER1126");
         assert!(!target_has_seen_marker(&cluster), "{statement}");
     }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_unseen_exchange_with_an_unmasked_table_does_not_unmask_a_column() {
+    let statements = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(20))",
+        "CREATE TABLE {}.twin LIKE {}.t",
+        &format!("INSERT INTO {{}}.t VALUES (1, '{MARKER}')"),
+    ];
+    let cluster = cluster_with("exchanged", &statements, MASKED);
+    cluster.start_job();
+    cluster.on_source(&[
+        "SET binlog_format = STATEMENT",
+        "UPDATE {}.t SET id = 2",
+        "RENAME TABLE {}.t TO {}.other, {}.twin TO {}.t, {}.other TO {}.twin",
+    ]);
+    cluster.await_failure("PEER1318");
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_failure("PEER1126");
+    assert!(!target_has_seen_marker(&cluster));
 }
 
 #[test]

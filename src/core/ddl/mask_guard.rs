@@ -3,6 +3,8 @@
 //!
 //! The source task calls this before it sends a new definition, so no row is read under a definition that was refused.
 
+use itertools::Itertools;
+
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::schema::TableDefinition;
@@ -91,8 +93,7 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
 /// Same as `check_ddl`.
 pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Fault> {
     let after = change.scope.selector();
-    let is_lost = |known: &&TableSchema| !known.transforms().mask.is_empty() && change.abandons(&known.name);
-    let lost: Vec<&TableSchema> = tables.iter().filter(is_lost).collect();
+    let masked: Vec<&TableSchema> = tables.iter().filter(|known| !known.transforms().mask.is_empty()).collect();
     for new in change.copied.iter().map(|by| &by.table) {
         let [old_rule, new_rule] = [before, &after].map(|selector| {
             let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
@@ -102,12 +103,8 @@ pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], b
             continue;
         }
         let known = tables.iter().find(|known| known.name == new.name);
-        // The skipped statements may have given a masked table, and each of its columns, any other name.
-        let is_familiar = |column: &Column| known.is_some_and(|known| known.definition.column(&column.name).is_some());
-        if !lost.is_empty() && !is_named(new, &after) && !clear_columns(new).all(is_familiar) {
-            for masked in &lost {
-                check_replaced(masked, new).map_err(require_rule)?;
-            }
+        if change.restart.is_some() && !masked.is_empty() && !is_named(new, &after) {
+            check_after_gap(new, known, &masked, change).map_err(require_rule)?;
         }
         match known {
             // The change may end the table's former masks.
@@ -116,6 +113,33 @@ pub(crate) fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], b
         }
     }
     Ok(())
+}
+
+/// Statements that the job skips may have given one of the `masked` tables, and each of its columns, any other name. So a table is sent
+/// only if it is recognizable as `known`, its earlier definition, or sends no more than a masked table did.
+fn check_after_gap(
+    new: &TableSchema,
+    known: Option<&TableSchema>,
+    masked: &[&TableSchema],
+    change: &ScopeChange,
+) -> Result<(), Fault> {
+    let is_part_of = |part: &TableSchema, whole: &TableSchema| {
+        part.columns
+            .iter()
+            .all(|column| whole.definition.column(&column.name).is_some())
+    };
+    let is_candidate = |table: &&&TableSchema| {
+        table.name != new.name && (change.abandons(&table.name) || is_part_of(table, new) || is_part_of(new, table))
+    };
+    let predecessors: Vec<_> = masked.iter().filter(is_candidate).collect();
+    for table in &predecessors {
+        check_remapped(table, new)?;
+    }
+    if known.is_some_and(|known| is_part_of(new, known) || predecessors.is_empty() && is_part_of(known, new)) {
+        return Ok(());
+    }
+    let outcomes = masked.iter().map(|table| check_replaced(table, new));
+    outcomes.find_or_first(Result::is_ok).unwrap_or(Ok(()))
 }
 
 /// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`. `known` is
