@@ -12,7 +12,6 @@ use crate::actors::verify::runs::{begin, streaming_args};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::Redactable;
-use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::verify::report::{VerifyReport, VerifyRequest};
 use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::Ownership;
@@ -30,16 +29,15 @@ pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
         return;
     }
     findings::update(&peer, &job, |open| open.close_resynchronized(&scope)).await;
-    let remaining = findings::current(&peer, &job).resynchronized(&scope);
+    let before = findings::current(&peer, &job);
+    let remaining = before.resynchronized(&scope);
     if remaining.is_empty() {
         return;
     }
     match compare_definitions(&peer, &job, &spec, &remaining).await {
-        // Another resync has begun.
-        Ok(report) if report.tables.iter().any(|table| table.left_out.is_some()) => {}
         Ok(report) => {
             findings::update(&peer, &job, |open| {
-                open.replace_resynchronized(&scope, &report, &peer.now_rfc3339())
+                open.replace_resynchronized(&before, &scope, &report, &peer.now_rfc3339())
             })
             .await;
         }
@@ -59,7 +57,13 @@ async fn compare_definitions(
     credentials::permit(spec, Task::Sink).map_err(|error| error.message())?;
     let target = Ownership::new(spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?);
     let (mut tables, copy) = target.tables(job).await.map_err(|error| error.message())?;
-    tables.retain(|table| names.iter().any(|name| name == ALL_TABLES || *name == table.name.to_string()));
+    // Any other name stands for further tables, or for one that may have been renamed.
+    if names
+        .iter()
+        .all(|name| tables.iter().any(|table| table.name.to_string() == *name))
+    {
+        tables.retain(|table| names.contains(&table.name.to_string()));
+    }
     let request = VerifyRequest {
         definitions_only: true,
         ..VerifyRequest::default()
@@ -70,5 +74,9 @@ async fn compare_definitions(
     let (sender, report) = watch::channel(report);
     let args = streaming_args(peer, job, spec, &target, tables, copy, sender);
     comparison::run(args).await.map_err(|error| error.message())?;
-    Ok(report.borrow().clone())
+    let report = report.borrow().clone();
+    if let Some(table) = report.tables.iter().find(|table| !table.is_complete()) {
+        return Err(table.failure.clone().unwrap_or_else(|| "another resync has begun".into()));
+    }
+    Ok(report)
 }

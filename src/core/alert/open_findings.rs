@@ -31,7 +31,7 @@ struct TableFinding {
     resync_version: u64,
     /// A resync makes the rows equal, but leaves some differences of the definition, such as a constraint that the target has dropped.
     #[serde(default)]
-    is_definition_different: bool,
+    needs_definition_check: bool,
 }
 
 impl OpenFindings {
@@ -60,7 +60,7 @@ impl OpenFindings {
             let name = if has_room { &table.source } else { ALL_TABLES };
             let finding = self.tables.entry(name.to_owned()).or_default();
             finding.verdict = finding.verdict.max(verdict);
-            finding.is_definition_different |= !table.definition_differences.is_empty();
+            finding.needs_definition_check |= !table.definition_differences.is_empty() || table.failure.is_some();
             finding.found_at = now.to_owned();
             finding.resync_version = finding.resync_version.max(report.resync_version);
         }
@@ -69,7 +69,7 @@ impl OpenFindings {
     /// Closes the findings about rows that were resynchronized since. The target must have completed all requests of `scope`.
     pub(crate) fn close_resynchronized(&mut self, scope: &JobScope) {
         self.tables
-            .retain(|name, finding| finding.is_definition_different || !scope.has_resync_after(name, finding.resync_version));
+            .retain(|name, finding| finding.needs_definition_check || !scope.has_resync_after(name, finding.resync_version));
     }
 
     /// Returns the tables that were resynchronized since their findings, as `schema.table` or `ALL_TABLES`.
@@ -81,10 +81,12 @@ impl OpenFindings {
         findings.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Replaces the findings of the `resynchronized` tables with those of `report`, which has compared their definitions again.
-    pub(crate) fn replace_resynchronized(&mut self, scope: &JobScope, report: &VerifyReport, now: &str) {
+    /// Replaces the findings of `resynchronized` tables with those of `report`, which has compared their definitions again. A finding
+    /// that has changed since `before` stays.
+    pub(crate) fn replace_resynchronized(&mut self, before: &Self, scope: &JobScope, report: &VerifyReport, now: &str) {
+        let compared = before.resynchronized(scope);
         self.tables
-            .retain(|name, finding| !scope.has_resync_after(name, finding.resync_version));
+            .retain(|name, finding| !compared.contains(name) || before.tables.get(name) != Some(finding));
         self.record(report, now);
     }
 
@@ -151,6 +153,32 @@ mod tests {
             |report| report.tables[0].failure = Some("".into()),
         ];
         assert_eq!(gaps.map(verdict_after), [Some(Verdict::Different); 5]);
+    }
+
+    #[test]
+    fn different_definition_is_closed_only_by_comparing_it_after_the_resync() {
+        let scope = JobScope::new(Vec::new(), Selection::default(), [(ALL_TABLES.to_owned(), 3)].into());
+        let definitions = |differences: usize, resync_version| {
+            let mut report = report(1, 0, "3");
+            report.order.definitions_only = true;
+            report.resync_version = resync_version;
+            report.tables[0].definition_differences = vec![String::new(); differences];
+            report
+        };
+        let mut before = OpenFindings::default();
+        before.record(&definitions(1, 2), "2");
+        before.close_resynchronized(&scope);
+        assert_eq!(before.resynchronized(&scope), ["s.t0"]);
+        let compared = |mut findings: OpenFindings, differences| {
+            findings.replace_resynchronized(&before, &scope, &definitions(differences, 3), "4");
+            (findings.verdict(), findings.resynchronized(&scope).len())
+        };
+        assert_eq!(compared(before.clone(), 0), (None, 0));
+        assert_eq!(compared(before.clone(), 1), (Some(Verdict::Different), 0));
+
+        let mut found_meanwhile = before.clone();
+        found_meanwhile.record(&definitions(1, 2), "3");
+        assert_eq!(compared(found_meanwhile, 0), (Some(Verdict::Different), 1));
     }
 
     #[test]
