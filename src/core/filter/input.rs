@@ -105,6 +105,29 @@ impl<'a> Inputs<'a> {
         Ok(())
     }
 
+    /// Refuses `IS NULL` on a date column that is NOT NULL. The server matches the zero date with it, but only in some positions of a
+    /// statement. `expr` must not be bound yet.
+    pub(crate) fn check_null_tests(&self, expr: &mut Expr, is_negated: bool) -> Result<(), String> {
+        if let Expr::IsNull(operand) = expr
+            && let Expr::Column(at) = **operand
+            && let Column {
+                name,
+                kind: ColumnKind::Date | ColumnKind::DateTime { .. },
+                is_nullable: false,
+                ..
+            } = self.column(at)
+            && !is_negated
+        {
+            return Err(format!(
+                "IS NULL is ambiguous for `{name}`, a date column that is NOT NULL: to select zero dates, write YEAR(`{name}`) = 0"
+            ));
+        }
+        let is_negated = is_negated != matches!(expr, Expr::Not(_));
+        expr.parts_mut()
+            .into_iter()
+            .try_for_each(|part| self.check_null_tests(part, is_negated))
+    }
+
     fn column(&self, name: usize) -> &'a Column {
         &self.table.columns[self.names[name]]
     }

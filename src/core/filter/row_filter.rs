@@ -37,6 +37,7 @@ impl RowFilter {
         let parsed = parse(text).map_err(|error| error.to_string())?;
         let mut expr = parsed.expr;
         let mut inputs = Inputs::new(&parsed.names, table)?;
+        inputs.check_null_tests(&mut expr, false)?;
         inputs.bind(&mut expr)?;
         let inputs = inputs.all;
         let classes: Vec<_> = inputs.iter().map(Input::class).collect();
