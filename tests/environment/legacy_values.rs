@@ -142,3 +142,49 @@ fn p9_rows_with_unusual_keys_are_compared_and_resynchronized() {
     }
     cluster.job_command("verify");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_resync_keeps_stored_values_whose_expression_the_source_has_truncated() {
+    servers::use_pair("5.7", "8.4");
+    let columns =
+        "id INT PRIMARY KEY, v VARCHAR(20) CHARSET latin1, g VARCHAR(90) CHARSET latin1 AS (CONCAT(v, 'é')) STORED, n INT";
+    let cluster = TestCluster::builder("truncated")
+        .tables(&["t"])
+        .columns(columns)
+        .one_peer()
+        .start();
+    cluster.on_source(&[
+        "INSERT INTO {}.t (id, v) VALUES (1, 'a')",
+        "ALTER TABLE {}.t DROP n",
+        "ALTER TABLE {}.t ADD m INT",
+    ]);
+    let expression = "SELECT MAX(GENERATION_EXPRESSION) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = '{}'";
+    assert_eq!(cluster.text(&cluster.source, expression), "concat(`v`,'')");
+    cluster.await_caught_up(&["t"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_progress("the resync has ended", |status| status["caught_up"] == true);
+    assert_eq!(cluster.text(&servers().target, "SELECT g FROM {}.t"), "aé");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p10_null_test_that_could_mean_zero_dates_is_refused_with_a_working_filter() {
+    let columns = "id INT PRIMARY KEY, v CHAR(1), gone DATETIME NOT NULL";
+    let cluster = TestCluster::builder("zerodates")
+        .tables(&["t"])
+        .columns(columns)
+        .one_peer()
+        .build();
+    let file = |filter: &str| cluster.edited_file(&[("table = \"t\"\n", &format!("table = \"t\"\nwhere = \"{filter}\"\n"))]);
+    let advised = "YEAR(`gone`) = 0";
+    let refusal = cluster.refusal(&["submit", &file("gone IS NULL")]);
+    assert!(refusal.contains(advised), "{refusal}");
+
+    cluster.on_source(&["SET sql_mode = ''", "INSERT INTO {}.t VALUES (1, 'a', 0), (2, 'b', NOW())"]);
+    cluster.cli(&["submit", &file(&format!("{advised} AND gone IS NOT NULL"))]);
+    cluster.await_state("streaming");
+    cluster.on_source(&["SET sql_mode = ''", "INSERT INTO {}.t VALUES (3, 'c', 0), (4, 'd', NOW())"]);
+    cluster.await_rows(servers().target, "1a,3c");
+    cluster.job_command("verify");
+}

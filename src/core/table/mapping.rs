@@ -249,6 +249,17 @@ impl TableSchema {
         self.state.plain_columns = unportable_columns(&self.definition, target);
     }
 
+    /// Keeps the plain columns of `known`, an earlier definition. Their expressions may only look portable now: MySQL 5.7 can truncate a
+    /// literal when it alters a table, and keeps the stored values.
+    pub(crate) fn keep_plain_columns(&mut self, known: Option<&Self>) {
+        for name in known.iter().flat_map(|known| &known.state.plain_columns) {
+            let is_generated = self.definition.column(name).is_some_and(|column| column.generated.is_some());
+            if is_generated && !has_name(&self.state.plain_columns, name) {
+                self.state.plain_columns.push(name.clone());
+            }
+        }
+    }
+
     /// Leaves to the target the columns that it already generates. `existing` holds the columns of its table.
     pub fn keep_generated(&mut self, existing: &[Column]) {
         let mapped = self.map.as_ref().map_or(&[][..], |map| &map.columns);

@@ -56,6 +56,7 @@ pub(crate) async fn prepare(
     table.state.is_staged = false;
     table.state.is_resync_requested = false;
     table.choose_plain_columns(server);
+    table.keep_plain_columns(known);
     table.keep_generated(&Column::all(&current));
     let on_target = table.live_target_definition().into_owned();
     let wanted = create::translated(&on_target, server);
@@ -138,6 +139,7 @@ pub(crate) async fn prepare(
     };
     info!(table = %name, ?refusal, "the table cannot be resynchronized in place, and is copied into a staging table");
     table.choose_plain_columns(server);
+    table.keep_plain_columns(known);
     table.state.is_staged = true;
     if !was_staged {
         table.state.foreign_indexes = ownership.foreign_indexes;

@@ -17,7 +17,7 @@ use crate::mysql::session::Session;
 
 /// Events per result set. At about 100 bytes each, a page stays far below a megabyte.
 const PAGE_EVENTS: usize = 5_000;
-/// Maximum events in a page that holds one compressed transaction: about 2 GB of rows.
+/// Maximum events in a page that holds one compressed transaction: about 2 GB of rows. `PAGE_BYTES` applies too.
 const TRANSACTION_EVENTS_MAX: usize = 250_000;
 /// Size of the events' descriptions at which a page ends early. They include whole statements.
 const PAGE_BYTES: usize = 16 << 20;
