@@ -520,6 +520,7 @@ impl TargetChange {
         self.session.sql_mode = ddl_session::resync_mode(ownership);
         let mut enforced = self.before.clone();
         enforced.indexes.retain(|index| self.current.index(&index.name).is_some());
+        enforced.rename_columns(&|old| Some(self.intent.new_column_name(old).to_owned()), true);
         defer_unique_keys(&mut self.after, &enforced)
     }
 
