@@ -268,8 +268,11 @@ fn is_named(table: &TableSchema, wanted: &TableSelector) -> bool {
 
 fn require_rule(fault: Fault) -> Fault {
     Fault {
-        fix: format!("exclude the table, or add a [[tables]] entry that names it, with or without masks; then {APPLY_UPDATE}")
-            .into(),
+        fix: format!(
+            "exclude the table, or add a [[tables]] entry that names it, with or without masks, before the entry that \
+             selects it now; then {APPLY_UPDATE}"
+        )
+        .into(),
         ..fault
     }
 }
