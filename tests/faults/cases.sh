@@ -350,9 +350,10 @@ case_copy_speed() {
     done
     touch "$case_dir/is-judged"
 }
-# measure_copy LOSS_PERCENT PATH [CONGESTION_CONTROL]: a slow copy is measured for its first minute.
+# measure_copy LOSS_PERCENT PATH [CONGESTION_CONTROL]: a slow copy is measured for its first minute. The second figure includes the
+# checks of `peer submit`, in which each peer waits 5 s for the other site's database, because the firewall drops its packets.
 measure_copy() {
-    local began ms copied
+    local began accepted ended copied ms_at_line_rate
     start_line "$1"
     start_peers sh-1 bj-1
     await 30 "the peers use $2" has_path bj-1 shanghai "$2"
@@ -364,11 +365,14 @@ measure_copy() {
     } >"$case_dir/job.toml"
     began=$(now_ms)
     ask bj-1 submit "$case_dir/job.toml" >"$case_dir/submit.json" || fail "submit: $(<"$case_dir/submit.json")"
-    until [[ $(ask bj-1 jobs) == *'"streaming"'* ]] || (($(now_ms) > began + 60000)); do sleep 0.2; done
-    ms=$(($(now_ms) - began))
+    accepted=$(now_ms)
+    until [[ $(ask bj-1 jobs) == *'"streaming"'* ]] || (($(now_ms) > accepted + 60000)); do sleep 0.2; done
+    ended=$(now_ms)
     end_peers
     copied=$(target_sql "SELECT COUNT(*) FROM $schema.t")
-    echo "    ${*:2}, $1 % loss: $((copied / 1000)) MB in $ms ms, $((copied * 1000 * 1000 * 100 / ms / LINE_RATE)) % of the line" |
+    ms_at_line_rate=$((copied * 1000 * 1000 / LINE_RATE))
+    echo "    ${*:2}, $1 % loss: $((copied / 1000)) MB in $((ended - accepted)) ms, $((ms_at_line_rate * 100 / (ended - accepted))) % of the line;" \
+        "$((ms_at_line_rate * 100 / (ended - began))) % with the checks" |
         tee -a "$case_dir/speed.txt" >&2
     heal
     target_sql "DROP DATABASE $schema; DROP DATABASE peer_meta"
