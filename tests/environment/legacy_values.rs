@@ -188,3 +188,26 @@ fn p10_null_test_that_could_mean_zero_dates_is_refused_with_a_working_filter() {
     cluster.await_rows(servers().target, "1a,3c");
     cluster.job_command("verify");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_invalid_enum_value_is_written_next_to_deprecated_character_sets() {
+    let columns = "id INT PRIMARY KEY, e ENUM('a'), v VARCHAR(9) CHARSET utf8mb3, w VARCHAR(9) CHARSET ucs2";
+    let cluster = TestCluster::builder("deprecated")
+        .tables(&["t"])
+        .columns(columns)
+        .one_peer()
+        .build();
+    // With a column of its own, the target's table is written with SQL instead of row events.
+    cluster.on_target(&[
+        "CREATE DATABASE IF NOT EXISTS {}",
+        &format!("CREATE TABLE {{}}.t (own INT, {columns})"),
+    ]);
+    cluster.start_job();
+    let rows = (0..900).map(|id| format!("({id}, '?', 'é', 'ü')")).join(", ");
+    cluster.on_source(&["SET sql_mode = ''", &format!("INSERT INTO {{}}.t VALUES {rows}")]);
+    cluster.await_status("the rows have arrived", |status| {
+        assert!(status["failure"].is_null(), "{:#}", status["failure"]);
+        cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE e = 0 AND v = 'é' AND w = 'ü'") == 900
+    });
+}

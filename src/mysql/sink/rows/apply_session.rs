@@ -329,6 +329,7 @@ impl ApplySession {
     /// Fails if IGNORE has hidden an error of the statement that has just run, and returns that error. The statement is not undone.
     async fn check_warnings(&mut self, at: usize, statement: &CheckedStatement) -> Result<(), GroupFailure> {
         const DATA_TRUNCATED: u16 = 1265;
+        const DEPRECATED: [u16; 2] = [1287, 3719];
         if statement.empty_enums == 0 {
             return Ok(());
         }
@@ -337,7 +338,11 @@ impl ApplySession {
         if count.is_some_and(|count| count <= statement.empty_enums) {
             return Ok(());
         }
-        let warnings: Vec<(String, u16, String)> = self.session.rows("SHOW WARNINGS").await?;
+        let listed: Vec<(String, u16, String)> = self.session.rows("SHOW WARNINGS").await?;
+        let (deprecations, warnings): (Vec<_>, Vec<_>) = listed.into_iter().partition(|(_, code, _)| DEPRECATED.contains(code));
+        if count.is_some_and(|count| count <= statement.empty_enums + deprecations.len()) {
+            return Ok(());
+        }
         let (code, message) = match warnings.iter().find(|(_, code, _)| *code != DATA_TRUNCATED) {
             Some((_, code, message)) => (*code, message.clone()),
             None => (DATA_TRUNCATED, warnings.iter().map(|(_, _, message)| message).join("; ")),

@@ -37,6 +37,9 @@ pub(crate) const DISJUNCTS_MAX: usize = 100;
 pub(crate) const KEYLESS_ROWS_MAX: usize = 10_000;
 /// ENUM error values after which a statement takes no more rows. The protocol counts at most 65,535 warnings.
 const EMPTY_ENUMS_MAX: usize = 1_000;
+/// Maximum literals in a statement with IGNORE whose character set may be deprecated. Each raises a warning, which is recognized as
+/// harmless only if the baseline's `max_error_count` lets the server list it.
+const DEPRECATED_LITERALS_MAX: usize = 60;
 /// Accepts any number of affected rows.
 pub const ANY_COUNT: u64 = u64::MAX;
 
@@ -67,7 +70,7 @@ pub struct CheckedStatement {
     /// The row's key, if the statement affects exactly one row.
     pub key: Option<String>,
     /// The number of ENUM error values that the statement stores. If there are any, it has IGNORE, and raises one warning for each.
-    /// Any further warning is an error that IGNORE has hidden.
+    /// Any further warning, except about deprecated syntax, is an error that IGNORE has hidden.
     pub empty_enums: usize,
 }
 
@@ -425,6 +428,15 @@ impl TableSql {
             RowSyntax::Whole | RowSyntax::Key => limits.rows,
             RowSyntax::KeyCondition | RowSyntax::Image => limits.rows.min(DISJUNCTS_MAX),
         };
+        let charsets = self
+            .table
+            .schema
+            .columns
+            .iter()
+            .filter_map(|column| column.charset.as_deref());
+        let deprecated_per_row = charsets
+            .filter(|charset| !["utf8mb4", "latin1", "ascii"].contains(charset))
+            .count();
         let mut close = |sql: &mut String, in_statement: &mut usize, key: Option<String>, empty_enums: usize| {
             if *in_statement > 0 {
                 sql.push_str(&form.tail);
@@ -454,7 +466,8 @@ impl TableSql {
             let is_ignored = empty_in_row > 0;
             let is_full = in_statement >= rows_max
                 || sql.len() + text.len() + form.tail.len() > limits.bytes
-                || empty_enums >= EMPTY_ENUMS_MAX;
+                || empty_enums >= EMPTY_ENUMS_MAX
+                || is_ignored && (in_statement + 1) * deprecated_per_row > DEPRECATED_LITERALS_MAX;
             if is_full || is_ignored != (empty_enums > 0) {
                 close(&mut sql, &mut in_statement, key.take(), std::mem::take(&mut empty_enums));
             }
