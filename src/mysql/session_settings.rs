@@ -13,7 +13,7 @@ pub(super) type SessionSetting = (&'static str, &'static str);
 const UNLIMITED: &str = "18446744073709551615";
 /// No value is changed silently. Zero dates, dates such as `2020-02-31` and a 0 in an `AUTO_INCREMENT` column are stored as they are.
 const STRICT_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION";
-/// Every stored date can be written as a constant. Otherwise, `2020-02-31` would be NULL in a row filter, and an error in a key range.
+/// Accepts every stored date as a literal. Without it, `2020-02-31` would be NULL in a row filter, and an error in a key range.
 const READ_MODE: &str = "ALLOW_INVALID_DATES";
 
 /// The part of the baseline that is set first, because the answer to any query depends on it. Every server has these variables.

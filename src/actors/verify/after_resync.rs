@@ -19,7 +19,8 @@ use crate::mysql::verify::comparison;
 
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Does nothing until the job's sink on this peer has finished its resyncs. After a failure, it returns when another attempt is due.
+/// Does nothing until the job's sink on this peer has finished its resyncs. After a failure, it waits for `RETRY_DELAY`, because
+/// the caller starts it again as soon as it returns.
 pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
     let Some(spec) = peer.record(&job.name).and_then(|record| record.job_spec()) else {
         return;
@@ -57,7 +58,7 @@ async fn compare_definitions(
     credentials::permit(spec, Task::Sink).map_err(|error| error.message())?;
     let target = Ownership::new(spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?);
     let (mut tables, copy) = target.tables(job).await.map_err(|error| error.message())?;
-    // Any other name stands for further tables, or for one that may have been renamed.
+    // If a name is unknown, compare all tables: it is the entry for all further tables, or its table may have been renamed.
     if names
         .iter()
         .all(|name| tables.iter().any(|table| table.name.to_string() == *name))

@@ -134,7 +134,7 @@ pub(crate) fn equalities(table: &TableSchema, key: &RowKey, values: &Key, part: 
 fn key_values(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<KeyValueSql>, Error> {
     let parts = izip!(comparands(table, key), literals(table, key, values)?, &key.columns, &values.0);
     let parts = parts.map(|(name, literal, at, bytes)| {
-        // MySQL compares a legacy value correctly, but takes an equality with one for impossible.
+        // On MySQL, `=` matches no row with a legacy value, whereas a closed range does.
         let equality = if table.columns[*at].is_legacy_value(bytes) {
             format!("{name} >= {literal} AND {name} <= {literal}")
         } else {
